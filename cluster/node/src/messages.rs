@@ -12,7 +12,6 @@ mod lane;
 pub(crate) mod large_frames;
 pub(crate) mod link;
 pub(crate) mod links;
-mod ordered;
 pub(crate) mod pauses;
 pub(crate) mod peers;
 mod planning;

@@ -18,7 +18,7 @@ use triomphe::ThinArc;
 
 use self::header::Header;
 use crate::provenance::split_mark;
-use crate::{MessageId, Provenance, SessionId, packed_source};
+use crate::{MessageId, MessageNumber, Provenance, SessionId, packed_source};
 
 /// Application message with topic, forwarded properties and payload, in one allocation unless the payload is
 /// large. All queues share it: cloning only increments a reference count.
@@ -143,6 +143,19 @@ impl Message {
         let payload_start = scratch.len();
         scratch.extend_from_slice(parts.payload);
         Message::with_content(parts, flags, scratch, payload_start, None)
+    }
+
+    /// Creates the copy of a message that waits in the queue for another node, and keeps its number there.
+    pub fn with_number(parts: MessageParts<'_>, number: MessageNumber) -> Self {
+        let (properties, provenance) = parts.expanded();
+        let provenance = Provenance::decode(provenance);
+        let numbered = provenance.map(|provenance| provenance.encode_with_number(number));
+        let parts = MessageParts {
+            forwarded: &properties,
+            provenance: numbered.as_deref().unwrap_or_default(),
+            ..parts
+        };
+        Message::new(parts, &mut Vec::new())
     }
 
     /// Creates a message from a large packet. If the payload is a part of `packet` and takes most of it, the message

@@ -38,6 +38,7 @@ pub(crate) fn pack<'p>(properties: &'p [u8], provenance: &[u8]) -> Option<(&'p [
     let can_restore = client_id == known.client_id.as_bytes()
         && user_name == known.user_name.as_bytes()
         && !rest.starts_with(ENCODED_SOURCE_PREFIX)
+        && Provenance::number(provenance).is_none()
         && !Provenance::has_source_mark(provenance);
     can_restore.then_some((rest, mark))
 }

@@ -2,18 +2,25 @@
 
 use dunlin_codec::{Properties, PropertiesBuf, Property, Qos};
 
+use crate::message_number::MessageNumber;
+
 /// User Property with which another node or one of this broker's bridges, webhooks or connectors asks for the
 /// provenance of messages in CONNECT. The server repeats it in CONNACK if it agrees. Each PUBLISH then starts with
-/// three of these properties. The first has the QoS of the publication as a digit, followed by the message's ID. The
-/// second has the client ID, and the third the user name. Unknown values are empty.
+/// three of these properties. The first has the QoS of the publication as a digit, followed by the message's ID, and
+/// by a space and its [`MessageNumber`] if it has one. The second has the client ID, and the third the user name. Unknown
+/// values are empty.
 pub const PROVENANCE_PROPERTY: &str = "dunlin-provenance";
 
 /// Maximum bytes of a client ID or user name in a provenance. Longer ones are omitted, because each message has a copy.
 const MAX_NAME_BYTES: usize = 512;
 /// Bytes that precede the names in an encoded provenance.
 pub(crate) const HEADER_BYTES: usize = 18;
+/// Bytes of the time and the serial number, with which an encoded provenance begins.
+const ID_BYTES: usize = 16;
+/// Announces a [`MessageNumber`] after the ID. No length of a client ID has this value.
+const NUMBER_TAG: [u8; 2] = [0x80, 0];
 /// Upper bound of the bytes that the properties of a provenance add to a PUBLISH.
-pub(crate) const MAX_PROPERTIES_BYTES: usize = 128 + 2 * MAX_NAME_BYTES;
+pub(crate) const MAX_PROPERTIES_BYTES: usize = 160 + 2 * MAX_NAME_BYTES;
 
 /// Last byte of a provenance that [stands for source properties](crate::packed_source), if access rules have allowed
 /// the publisher. Neither mark occurs in UTF-8, so no name ends with one.
@@ -37,7 +44,8 @@ pub struct Provenance<'a> {
 
 impl<'a> Provenance<'a> {
     /// Maximum bytes of an encoded provenance.
-    pub const MAX_BYTES: usize = HEADER_BYTES + 2 * MAX_NAME_BYTES;
+    pub const MAX_BYTES: usize =
+        HEADER_BYTES + NUMBER_TAG.len() + size_of::<u128>() + 2 * MAX_NAME_BYTES;
 
     /// Appends the encoded provenance, as messages, the store and frames between nodes contain it. The time, the serial
     /// number and the length of the client ID are big-endian numbers of 8, 8 and 2 bytes. The client ID and the user
@@ -60,12 +68,27 @@ impl<'a> Provenance<'a> {
         out.extend_from_slice(user_name.as_bytes());
     }
 
+    /// Returns the encoded provenance of a message in the queue for another node. Its ID is followed by a tag, and by
+    /// the sequence and the position of `number` as big-endian numbers of 8 bytes each.
+    pub(crate) fn encode_with_number(&self, number: MessageNumber) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.encode(&mut out);
+        let field = NUMBER_TAG.into_iter().chain(number.to_bits().to_be_bytes());
+        out.splice(ID_BYTES..ID_BYTES, field);
+        out
+    }
+
+    /// Returns the number in an encoded provenance, if it has one.
+    pub fn number(bytes: &[u8]) -> Option<MessageNumber> {
+        split_number(bytes.get(ID_BYTES..)?).0
+    }
+
     /// Decodes the result of [`Provenance::encode`]. Returns `None` if the bytes are empty or invalid. Ignores a
-    /// [source mark](Provenance::has_source_mark).
+    /// [number](Provenance::number) and a [source mark](Provenance::has_source_mark).
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         let (accepted_ms, rest) = split_mark(bytes).0.split_first_chunk()?;
         let (serial, rest) = rest.split_first_chunk()?;
-        let (length, names) = rest.split_first_chunk()?;
+        let (length, names) = split_number(rest).1.split_first_chunk()?;
         let names = std::str::from_utf8(names).ok()?;
         let (client_id, user_name) = names.split_at_checked(u16::from_be_bytes(*length).into())?;
         (client_id.len().max(user_name.len()) <= MAX_NAME_BYTES).then_some(Provenance {
@@ -89,6 +112,15 @@ impl<'a> Provenance<'a> {
     }
 }
 
+/// Splits the bytes after the ID of an encoded provenance into the optional number and the rest.
+fn split_number(bytes: &[u8]) -> (Option<MessageNumber>, &[u8]) {
+    let field = bytes.strip_prefix(&NUMBER_TAG);
+    match field.and_then(<[u8]>::split_first_chunk) {
+        Some((bits, rest)) => (MessageNumber::from_bits(u128::from_be_bytes(*bits)), rest),
+        None => (None, bytes),
+    }
+}
+
 /// Splits an encoded provenance from the mark that may follow it.
 #[inline(always)]
 pub(crate) fn split_mark(provenance: &[u8]) -> (&[u8], Option<u8>) {
@@ -108,6 +140,8 @@ pub struct ProvenanceProperties<'a> {
     pub qos: Qos,
     /// `None` if the message was stored or forwarded by a release before 0.3.0.
     pub provenance: Option<Provenance<'a>>,
+    /// Number of a QoS 1 message from the queue for another node.
+    pub number: Option<MessageNumber>,
 }
 
 impl<'a> ProvenanceProperties<'a> {
@@ -118,7 +152,10 @@ impl<'a> ProvenanceProperties<'a> {
     /// Returns the encoded properties, followed by `others`.
     pub(crate) fn prepend_to(&self, others: &[u8]) -> Vec<u8> {
         let id = self.provenance.as_ref().map(Provenance::id);
-        let first = format!("{}{}", self.qos as u8, id.unwrap_or_default());
+        let mut first = format!("{}{}", self.qos as u8, id.unwrap_or_default());
+        if let Some(number) = self.number {
+            first += &format!(" {:x}", number.to_bits());
+        }
         let (client_id, user_name) = self
             .provenance
             .map_or(("", ""), |it| (it.client_id, it.user_name));
@@ -146,6 +183,9 @@ impl<'a> ProvenanceProperties<'a> {
                 .map(|it| it.1)
         };
         let ((qos, id), client_id, user_name) = (next()?.split_at_checked(1)?, next()?, next()?);
+        let (id, number) = id.split_once(' ').unwrap_or((id, ""));
+        let number = u128::from_str_radix(number, 16).ok();
+        let number = number.and_then(MessageNumber::from_bits);
         let provenance = u128::from_str_radix(id, 16).ok().map(|id| Provenance {
             accepted_ms: (id >> 64) as u64,
             serial: id as u64,
@@ -161,7 +201,12 @@ impl<'a> ProvenanceProperties<'a> {
                 others.push(property).ok()?;
             }
         }
-        Some((ProvenanceProperties { qos, provenance }, others))
+        let own = ProvenanceProperties {
+            qos,
+            provenance,
+            number,
+        };
+        Some((own, others))
     }
 }
 
@@ -177,6 +222,8 @@ mod tests {
         client_id: "pump",
         user_name: "zoë",
     };
+
+    const NUMBER: u128 = 7 << 64 | 0x1ff;
 
     fn encoded(provenance: Provenance<'_>) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -200,6 +247,26 @@ mod tests {
     }
 
     #[test]
+    fn the_encoding_of_a_number_never_changes() {
+        let number = MessageNumber::from_bits(NUMBER).unwrap();
+        let nameless = Provenance {
+            client_id: "",
+            user_name: "",
+            ..PROVENANCE
+        };
+        for provenance in [PROVENANCE, nameless] {
+            let plain = encoded(provenance);
+            let field = b"\x80\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\x01\xff";
+            let numbered = provenance.encode_with_number(number);
+            assert_eq!(numbered, [&plain[..16], field, &plain[16..]].concat());
+            assert_eq!(Provenance::decode(&numbered), Some(provenance));
+            assert_eq!(Provenance::number(&numbered), Some(number));
+            assert_eq!(Provenance::number(&plain), None);
+            assert!(!Provenance::has_source_mark(&numbered));
+        }
+    }
+
+    #[test]
     fn very_long_names_are_omitted() {
         let client_id = &"x".repeat(MAX_NAME_BYTES + 1);
         let bytes = encoded(Provenance {
@@ -219,10 +286,19 @@ mod tests {
         let name = "\x26\0\x11dunlin-provenance";
         let expected =
             format!("{name}\0\x2110000019b12345678ff00000000000002{name}\0\x04pump{name}\0\x04zoë");
-        assert_eq!(
-            ProvenanceProperties { qos, provenance }.prepend_to(&[]),
-            expected.as_bytes()
-        );
+        let mut own = ProvenanceProperties {
+            qos,
+            provenance,
+            number: None,
+        };
+        assert_eq!(own.prepend_to(&[]), expected.as_bytes());
+        own.number = MessageNumber::from_bits(NUMBER);
+        let expected = expected
+            .replace("\x21", "\x33")
+            .replace("0002", "0002 700000000000001ff");
+        assert_eq!(own.prepend_to(&[]), expected.as_bytes());
+        let read = ProvenanceProperties::split_from_other_properties(parse(expected.as_bytes()));
+        assert_eq!(read.unwrap().0, own);
     }
 
     #[test]
@@ -233,12 +309,14 @@ mod tests {
                 user_name: "admin",
                 ..PROVENANCE
             }),
+            number: MessageNumber::from_bits(NUMBER),
         };
         let forged = forged.prepend_to(&[1, 1]);
         for provenance in [None, Some(PROVENANCE)] {
             let own = ProvenanceProperties {
                 qos: Qos::AtMostOnce,
                 provenance,
+                number: None,
             };
             let bytes = own.prepend_to(&forged);
             let (read, others) =

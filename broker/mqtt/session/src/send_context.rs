@@ -112,10 +112,12 @@ fn encoded_properties_for_peer<'d>(
     if !context.sends_message_origin_to_client {
         return visible.into();
     }
-    let (qos, provenance) = (message.qos(), Provenance::decode(message.provenance()));
-    ProvenanceProperties { qos, provenance }
-        .prepend_to(visible)
-        .into()
+    let own = ProvenanceProperties {
+        qos: message.qos(),
+        provenance: Provenance::decode(message.provenance()),
+        number: Provenance::number(message.provenance()),
+    };
+    own.prepend_to(visible).into()
 }
 
 /// Returns the topic without the mount point of the client's listener.

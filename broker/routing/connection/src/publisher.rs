@@ -17,8 +17,8 @@ mod will;
 use dunlin_codec::{PropertiesBuf, Publish, ReasonCode};
 use dunlin_router::{Origin, Publication, Published, Recipients, Sender};
 use dunlin_session::{
-    Acknowledgement, Failure, IncomingPublish, MessageParts, ProvenanceProperties, ResolvedTopic,
-    Will,
+    Acknowledgement, Failure, IncomingPublish, MessageNumber, MessageParts, ProvenanceProperties,
+    ResolvedTopic, Will,
 };
 use dunlin_topic::TopicName;
 
@@ -54,6 +54,8 @@ struct ProvenanceAndDerivedMessages<'a> {
     /// Encoded time, ID and publisher with which another node has accepted the message. Empty for a message of a local
     /// client.
     provenance: &'a [u8],
+    /// Number that another node has given the message.
+    number: Option<MessageNumber>,
     derived: Option<DerivedMessages>,
 }
 
@@ -187,7 +189,7 @@ impl Publisher {
                         turn.worker,
                         turn.now.wall,
                     ),
-                    provenance: &[],
+                    ..Default::default()
                 };
                 if acknowledgement.is_some()
                     && let Some(derived) = &extras.derived
@@ -238,6 +240,7 @@ impl Publisher {
         };
         let extras = ProvenanceAndDerivedMessages {
             provenance: &provenance,
+            number: own.number,
             derived: None,
         };
         match self.dispatch(
@@ -272,6 +275,7 @@ impl Publisher {
         publish: &Publish<'_>,
         ProvenanceAndDerivedMessages {
             provenance,
+            number,
             derived,
         }: ProvenanceAndDerivedMessages<'_>,
         acknowledgement: Option<Acknowledgement>,
@@ -287,7 +291,7 @@ impl Publisher {
             forwarded: &[],
             provenance,
             payload: publish.payload,
-            origin: origin(client, publish, acknowledgement),
+            origin: origin(client, publish, acknowledgement, number),
         };
         let mut forwarded = if publish.retain {
             client.permissions.encode_publisher_properties()
@@ -436,12 +440,14 @@ fn origin(
     client: &Client,
     publish: &Publish<'_>,
     acknowledgement: Option<Acknowledgement>,
+    number: Option<MessageNumber>,
 ) -> Origin {
     let received = acknowledgement.and_then(|acknowledgement| acknowledgement.qos_2_packet_id());
     if client.is_node() {
         return Origin::Node {
             packet_id: received,
             recipients: Recipients::of_received(publish),
+            number,
         };
     }
     match received.filter(|_| client.session.is_stored()) {

@@ -1,6 +1,7 @@
 //! Changes to persistent sessions and retained messages.
 
 use std::borrow::Cow;
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -9,8 +10,8 @@ use dunlin_session::{Delivery, Message, MessageId, SessionId, Will};
 use dunlin_time::{ClockReading, WallTime};
 
 use crate::{
-    DeliveryState, EntryKey, LoadedPage, Page, ProgressChange, QueueEntry, SessionRecord,
-    StreamName, SubscriptionState,
+    DeliveryState, EntryKey, LoadedPage, Page, ProgressChange, QueueEntry, ReceivedRange,
+    SessionRecord, StreamName, SubscriptionState,
 };
 
 /// A change to a persistent session or a retained message.
@@ -154,6 +155,12 @@ pub enum Change<'a> {
     /// Records that a stream with this name has existed, so that a later stream with the same name doesn't reuse its
     /// offsets.
     StreamNamed(StreamName),
+    /// Messages of another node have arrived, and this record or earlier ones have all their stored deliveries. Needs
+    /// cluster version 7. Compaction drops the change, because only the latest messages can be sent again.
+    NumbersReceived {
+        sequence: NonZeroU64,
+        range: ReceivedRange,
+    },
     /// The complete state of a session, written to the log again so that the old log segment that contains it can be
     /// removed.
     SessionSnapshot {

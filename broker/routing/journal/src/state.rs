@@ -23,7 +23,7 @@ pub use self::stored_message::StoredMessage;
 use crate::arrivals::accepted_ms;
 use crate::{
     BacklogFiles, Change, DeliveryState, IdMap, LoadedPage, QueueEntry, QueuedDelivery,
-    RecentTexts, RetainedChange, SessionRecord, StreamName, invariants,
+    ReceivedRange, RecentTexts, RetainedChange, SessionRecord, StreamName, invariants,
 };
 
 /// Persistent sessions, their queues and retained messages, with the log segments that contain them.
@@ -40,6 +40,8 @@ pub struct StoreState {
     pub with_arrivals: BTreeSet<SessionId>,
     /// Names of current and earlier streams, each with the log segment that contains it.
     pub stream_names: BTreeMap<StreamName, u64>,
+    /// Messages that earlier processes have received from each sequence of other nodes, as far as the log shows.
+    pub received: BTreeMap<u64, ReceivedRange>,
     pub files: BacklogFiles,
     pub feeds: FeedIndexes,
     pub node_queues: NodeQueues,
@@ -211,6 +213,13 @@ impl StoreState {
                     .or_default()
                     .stream_names
                     .push(name);
+            }
+            Change::NumbersReceived { sequence, range } => {
+                // The router remembers what this process receives.
+                if self.recovering {
+                    let known = self.received.entry(sequence.get()).or_default();
+                    *known = known.with(range);
+                }
             }
             Change::SessionSnapshot { session, record } => {
                 self.insert(session, record.into_owned(), segment)

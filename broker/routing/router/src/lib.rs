@@ -66,6 +66,7 @@ mod presence;
 mod publication;
 mod publish;
 mod queues;
+mod received;
 mod restore;
 mod restore_plan;
 mod retained;

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use dunlin_codec::{PacketId, Qos, ReasonCode};
 use dunlin_journal::Change;
-use dunlin_session::{MessageParts, SessionId};
+use dunlin_session::{MessageNumber, MessageParts, SessionId};
 use dunlin_time::WallTime;
 use dunlin_topic::TopicName;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -115,6 +115,7 @@ pub enum Origin {
         is_retained: bool,
         /// Session store that keeps the retained message on disk, so that this node needn't record it.
         stored_in: Option<NonZeroU16>,
+        number: Option<MessageNumber>,
     },
     /// Another node, which had queued the message for sessions on this node.
     Node {
@@ -122,6 +123,7 @@ pub enum Origin {
         packet_id: Option<PacketId>,
         /// Sessions on this node for which the message was queued.
         recipients: Recipients,
+        number: Option<MessageNumber>,
     },
 }
 
@@ -132,6 +134,15 @@ impl Origin {
             Origin::Forwarded { stored_in, .. } => stored_in,
             _ => None,
         }
+    }
+
+    /// Returns the number that another node has given the message, and this origin without it.
+    #[inline]
+    pub(crate) fn split_number(mut self) -> Option<(MessageNumber, Origin)> {
+        let (Origin::Forwarded { number, .. } | Origin::Node { number, .. }) = &mut self else {
+            return None;
+        };
+        Some((number.take()?, self))
     }
 
     /// Returns whether the store may have to record another change atomically with the message: the packet ID of the
@@ -217,6 +228,15 @@ impl Published {
     pub(crate) fn awaiting_background_fan_out(remaining: oneshot::Receiver<Published>) -> Self {
         Published {
             remaining: Some(remaining),
+            ..Published::default()
+        }
+    }
+
+    /// Returns the result for a repeated message, whose first arrival is durable with `commit`.
+    pub(crate) fn repeated(commit: Commit) -> Self {
+        Published {
+            matched: 1,
+            commit,
             ..Published::default()
         }
     }

@@ -34,6 +34,7 @@ use crate::ports::Store;
 use crate::presence::PresenceState;
 use crate::queues::capacity::Capacity;
 use crate::queues::mailbox::Queues;
+use crate::received::Sequences;
 use crate::retained::store::Retained;
 use crate::retentions::Retentions;
 use crate::sessions::disconnects::DisconnectRecords;
@@ -69,6 +70,7 @@ pub struct Router {
     pub(crate) originals: SharedMessagesKeptOnDisk,
     pub(crate) presence: PresenceState,
     pub(crate) retentions: Retentions,
+    pub(crate) sequences: Sequences,
     pub(crate) serials: SerialRanges,
     pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
     /// Permission check for wills that are published after their connection is gone. Without a check, all such wills
@@ -110,6 +112,7 @@ impl Router {
             orphaned_backlogs: OrphanedBacklogs::default(),
             originals: SharedMessagesKeptOnDisk::default(),
             retentions: Retentions::default(),
+            sequences: Sequences::default(),
             serials: SerialRanges::new(settings.first_serial),
             unconfirmed_wills: UnconfirmedWills::new(store.clone()).into(),
             will_access: Mutex::default(),

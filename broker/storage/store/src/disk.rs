@@ -10,7 +10,7 @@ use std::time::Duration;
 use dunlin_journal::{
     Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FilePin, History, HistoryPart, Page,
     PageEntry, PinnedQueue, Progress, ProgressChange, QueueEntry, QueueSnapshot, QueuedDelivery,
-    SessionRecord, StoreState, StreamName,
+    ReceivedRange, SessionRecord, StoreState, StreamName,
 };
 use dunlin_log::{
     CommitError, CommitStage, Disk, Log, OpenError, Options, Position, RecoveryProgress,
@@ -338,6 +338,11 @@ impl Store for DiskStore {
     fn knows_stream(&self, name: StreamName) -> bool {
         let names = &self.journal.lock().state.stream_names;
         names.contains_key(&name) || names.len() >= StreamName::MAX_REMEMBERED
+    }
+
+    fn received_before_start(&self, sequence: u64) -> ReceivedRange {
+        let received = &self.journal.lock().state.received;
+        received.get(&sequence).copied().unwrap_or_default()
     }
 
     fn earlier_messages(&self) -> Option<&EarlierMessages> {

@@ -4,7 +4,7 @@ use dunlin_codec::Qos;
 use dunlin_meta::wire::Reader;
 use dunlin_meta::{Epoch, StoreId};
 use dunlin_router::{QueueFillLevel, Recipients};
-use dunlin_session::{Message, MessageParts, SessionId};
+use dunlin_session::{Message, MessageNumber, MessageParts, SessionId};
 use dunlin_time::WallTime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
@@ -145,6 +145,7 @@ fn batches_and_their_answers_have_the_bytes_of_version_1() {
         receiver_epoch: Epoch(5),
         thread: 6,
         number: 7,
+        first_message: None,
     };
     let mut batch = Vec::new();
     header.put(&mut batch);
@@ -180,6 +181,45 @@ fn batches_and_their_answers_have_the_bytes_of_version_1() {
     expect_numbers(kinds.collect(), |kind| {
         read_message_frame(&[kind]).map(drop)
     });
+}
+
+#[test]
+fn a_numbered_batch_has_the_bytes_of_version_7() {
+    let sequence = 300.try_into().expect("not 0");
+    let number = |position| Some(MessageNumber { sequence, position });
+    let header = BatchHeader {
+        epoch: Epoch(4),
+        receiver_epoch: Epoch(5),
+        thread: 6,
+        number: 7,
+        first_message: number(8),
+    };
+    let mut batch = Vec::new();
+    header.put(&mut batch);
+    assert_eq!(batch, golden("09 04 05 06 07 ac 02 08"));
+    let Ok(MessageFrame::Batch(mut read, Reader([]))) = read_message_frame(&batch) else {
+        panic!("an empty batch");
+    };
+    assert_eq!(read, header);
+
+    let plain = Envelope::default();
+    let shared = Envelope {
+        shared: Some(("$share/g/t", 0)),
+        ..plain
+    };
+    let value = Envelope {
+        recipients: Recipients::RetainedOnly,
+        ..plain
+    };
+    for (qos, envelope, expected) in [
+        (Qos::AtLeastOnce, plain, number(8)),
+        (Qos::AtLeastOnce, shared, None),
+        (Qos::AtLeastOnce, value, None),
+        (Qos::ExactlyOnce, plain, None),
+        (Qos::AtLeastOnce, plain, number(9)),
+    ] {
+        assert_eq!(read.take_number(qos, &envelope), expected);
+    }
 }
 
 #[test]

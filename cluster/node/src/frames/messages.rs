@@ -1,13 +1,13 @@
 //! Frames on the channel for client messages: batches of messages, and their confirmations.
 
-use std::num::NonZeroU16;
+use std::num::{NonZeroU16, NonZeroU64};
 
 use dunlin_codec::Qos;
 use dunlin_meta::Epoch;
 use dunlin_meta::wire::{DecodeError, Reader, Wire, put_bytes};
 use dunlin_router::ports::MemberCounts;
 use dunlin_router::{Partition, QueueFillLevel, Recipients, TenantUsage};
-use dunlin_session::{MessageParts, Provenance, SessionId};
+use dunlin_session::{MessageNumber, MessageParts, Provenance, SessionId};
 use dunlin_time::WallTime;
 
 use crate::frames::clients::{ClaimFrame, WILL_KINDS, WillFrame};
@@ -25,6 +25,9 @@ pub(crate) struct BatchHeader {
     pub thread: u16,
     /// Sequence number of the batch in its lane, or 0 if the batch needs no confirmation.
     pub number: u64,
+    /// Number of the batch's first [numbered](Envelope::is_numbered) message. The others follow without a gap. `None`
+    /// before cluster version 7, and if the batch has no such message.
+    pub first_message: Option<MessageNumber>,
 }
 
 const KIND_BATCH: u8 = 1;
@@ -40,6 +43,8 @@ const KIND_MEMBERS: u8 = 6;
 const KIND_USAGE: u8 = 7;
 /// First byte of a [`MessageFrame::Refuse`] with a partition.
 const KIND_REFUSE_PARTITION: u8 = 8;
+/// First byte of a batch whose header ends with the number of its first message.
+const KIND_NUMBERED_BATCH: u8 = 9;
 const HAS_EXPIRY: u8 = 8;
 const RETAIN: u8 = 4;
 const HAS_SHARED_SUBSCRIPTION: u8 = 16;
@@ -58,11 +63,25 @@ const REMOTE_STORE: u16 = u16::MAX;
 
 impl BatchHeader {
     pub fn put(self, out: &mut Vec<u8>) {
-        out.push(KIND_BATCH);
+        out.push(match self.first_message {
+            None => KIND_BATCH,
+            Some(_) => KIND_NUMBERED_BATCH,
+        });
         self.epoch.put(out);
         self.receiver_epoch.put(out);
         self.thread.put(out);
         self.number.put(out);
+        if let Some(first) = self.first_message {
+            first.sequence.get().put(out);
+            first.position.put(out);
+        }
+    }
+
+    /// Returns the number of the batch's next message, if it has one. Call it for each message, in order.
+    #[inline]
+    pub fn take_number(&mut self, qos: Qos, envelope: &Envelope<'_>) -> Option<MessageNumber> {
+        let next = self.first_message.as_mut()?;
+        envelope.is_numbered(qos).then(|| next.take())
     }
 }
 
@@ -168,13 +187,21 @@ pub(crate) fn encode_usage(store: u16, tenants: &[(&str, TenantUsage)]) -> Vec<u
 pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, DecodeError> {
     let mut input = Reader(frame);
     match input.byte()? {
-        KIND_BATCH => {
-            let header = BatchHeader {
+        kind @ (KIND_BATCH | KIND_NUMBERED_BATCH) => {
+            let mut header = BatchHeader {
                 epoch: input.read()?,
                 receiver_epoch: input.read()?,
                 thread: input.read()?,
                 number: input.read()?,
+                first_message: None,
             };
+            if kind == KIND_NUMBERED_BATCH {
+                header.first_message = Some(MessageNumber {
+                    sequence: NonZeroU64::new(input.read()?)
+                        .ok_or(DecodeError("invalid sequence"))?,
+                    position: input.read()?,
+                });
+            }
             Ok(MessageFrame::Batch(header, input))
         }
         KIND_BUSY => Ok(MessageFrame::Busy {
@@ -249,6 +276,14 @@ pub(crate) struct Envelope<'f> {
     pub shared: Option<(&'f str, u8)>,
     /// Sessions on the receiving node that get the message.
     pub recipients: Recipients,
+}
+
+impl Envelope<'_> {
+    /// Returns whether a message with this QoS belongs to the numbered sequence of its lane.
+    #[inline]
+    pub fn is_numbered(&self, qos: Qos) -> bool {
+        qos == Qos::AtLeastOnce && self.shared.is_none() && self.recipients == Recipients::All
+    }
 }
 
 /// Appends a message to a batch for another node. The batch contains the remaining time until expiry instead of the

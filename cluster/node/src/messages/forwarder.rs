@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use dunlin_codec::Qos;
-use dunlin_meta::NodeId;
+use dunlin_meta::{NodeId, StoreId};
 use dunlin_router::Recipients;
 use dunlin_router::ports::{
     self, Forwarded, GroupDelivery, GroupDestination, PendingAcks, PlanRequest, RemotePlan,
@@ -15,8 +15,7 @@ use dunlin_topic::{CacheLimits, MatchCache};
 
 use crate::frames::messages::{BatchHeader, Envelope, put_message};
 use crate::messages::groups::RemoteGroup;
-use crate::messages::link::{DeliveryClass, LaneKey, Link};
-use crate::messages::ordered::OrderKey;
+use crate::messages::link::{DeliveryClass, LaneKey, Link, NotSent, Stage};
 use crate::messages::planning::{self, offline_destination};
 use crate::messages::routes::Route;
 use crate::messages::routing_table::RoutingTable;
@@ -31,8 +30,6 @@ pub(crate) struct Forwarder {
     retained_acks: Arc<PendingAcks>,
     /// Links to other nodes with unsent messages.
     unsent_links: Vec<Arc<Link>>,
-    /// Links on which retained QoS 1 messages have bypassed the queue, and may be unconfirmed.
-    bypassed_links: Vec<Arc<Link>>,
     /// Links that needed credit when this thread last sent over them. Messages needn't look at other links.
     congested_links: Vec<Arc<Link>>,
 }
@@ -46,7 +43,6 @@ impl Forwarder {
             acks: None,
             retained_acks: Arc::default(),
             unsent_links: Vec::new(),
-            bypassed_links: Vec::new(),
             congested_links: Vec::new(),
         }
     }
@@ -54,50 +50,40 @@ impl Forwarder {
     fn header(&self) -> BatchHeader {
         BatchHeader {
             epoch: self.routing.links.own_epoch(),
-            receiver_epoch: Default::default(),
             thread: self.thread,
-            number: 0,
+            ..BatchHeader::default()
         }
     }
 
     /// Adds a message to the next batch for a node. `subscribed` is the highest QoS with which
-    /// known subscribers get it, or `None` if it is only sent to be retained. Returns `false` if the link does
-    /// not accept it.
+    /// known subscribers get it, or `None` if it is only sent to be retained.
     fn add(
         &mut self,
         link: &Arc<Link>,
         message: &MessageParts<'_>,
         envelope: Envelope<'_>,
         subscribed: Option<Qos>,
-    ) -> bool {
-        let qos = confirmed_qos(message, envelope.stamp, subscribed);
-        // Only subscribers above QoS 0 get messages from the queue for their node.
-        let may_be_queued = subscribed > Some(Qos::AtMostOnce);
+    ) -> Result<(), NotSent> {
+        let is_numbered = envelope.is_numbered(message.qos);
+        let is_retained = envelope.stamp.is_some();
         let header = self.header();
         // The delivery class depends on the publisher's QoS, so that messages of a publisher stay
         // in order.
         let class = match message.qos {
-            Qos::AtLeastOnce if envelope.recipients == Recipients::RetainedOnly => {
-                DeliveryClass::Awaited
-            }
-            // A retained message is also delivered without a known subscriber: a client may be subscribing right now, and
-            // may have read the previous one.
-            Qos::AtLeastOnce if !may_be_queued && link.must_queue_qos_1_messages(self.thread) => {
-                if envelope.stamp.is_some() {
-                    add_once(&mut self.bypassed_links, link);
-                }
-                DeliveryClass::Ordered(OrderKey::of(message))
-            }
-            Qos::AtLeastOnce if envelope.stamp.is_some() => DeliveryClass::Retained,
-            Qos::AtLeastOnce => DeliveryClass::Queued,
-            Qos::ExactlyOnce if subscribed.is_some() && envelope.shared.is_none() => {
-                DeliveryClass::Ordered(OrderKey::of(message))
-            }
-            Qos::ExactlyOnce => DeliveryClass::Awaited,
+            _ if is_numbered => DeliveryClass::Numbered { is_retained },
             Qos::AtMostOnce => DeliveryClass::AtMostOnce,
+            _ if envelope.recipients == Recipients::RetainedOnly => DeliveryClass::Awaited,
+            Qos::AtLeastOnce => DeliveryClass::Shared,
+            Qos::ExactlyOnce if envelope.shared.is_some() => DeliveryClass::Awaited,
+            Qos::ExactlyOnce => DeliveryClass::Qos2,
+        };
+        let qos = if is_numbered {
+            message.qos
+        } else {
+            confirmed_qos(message, envelope.stamp, subscribed)
         };
         let acks = match qos {
-            Qos::AtMostOnce if envelope.stamp.is_some() => Some(&self.retained_acks),
+            Qos::AtMostOnce if is_retained => Some(&self.retained_acks),
             Qos::AtMostOnce => None,
             _ => Some(&*self.acks.get_or_insert_default()),
         };
@@ -118,45 +104,76 @@ impl Forwarder {
             );
         };
         let key = LaneKey::of(message);
-        let is_accepted = link.add(header, class, Some(key), acks, put);
-        if !is_accepted && let Some(stamp) = envelope.stamp {
-            match envelope.recipients {
-                // The link has started queueing since the class was chosen.
-                _ if class == DeliveryClass::Retained && !may_be_queued && link.is_up() => {
-                    return self.add(link, message, envelope, subscribed);
+        let added = link.add(header, class, Some(key), acks, put);
+        match (added, envelope.stamp) {
+            (Ok(()), _) => {
+                add_once(&mut self.unsent_links, link);
+                if link.needs_credit() {
+                    add_once(&mut self.congested_links, link);
                 }
-                // Subscribers on the node get a QoS 1 message later from the queue, but the node's
-                // retained message must be updated now.
-                Recipients::All if link.is_up() => {
-                    self.send_retained(link, message, stamp, Recipients::RetainedOnly);
-                }
-                _ => link.mark_retained_missed(),
             }
-        }
-        if is_accepted {
-            add_once(&mut self.unsent_links, link);
-            if link.needs_credit() {
-                add_once(&mut self.congested_links, link);
+            // Subscribers on the node get a QoS 1 message later from the queue, but its value must be updated now.
+            (Err(_), Some(stamp)) if envelope.recipients == Recipients::All && link.is_up() => {
+                self.send_value(link, message, stamp);
             }
+            (Err(_), Some(_)) => link.mark_retained_missed(),
+            (Err(_), None) => {}
         }
-        is_accepted
+        added
     }
 
-    /// Sends a retained message to a node without known subscribers, or to a node whose subscribers
-    /// get the message in another way.
-    fn send_retained(
-        &mut self,
-        link: &Arc<Link>,
-        message: &MessageParts<'_>,
-        stamp: u64,
-        recipients: Recipients,
-    ) {
+    /// Sends a retained message to a node without delivering it to subscribers.
+    fn send_value(&mut self, link: &Arc<Link>, message: &MessageParts<'_>, stamp: u64) {
         let envelope = Envelope {
             stamp: Some(stamp),
-            recipients,
+            recipients: Recipients::RetainedOnly,
             ..Envelope::default()
         };
-        self.add(link, message, envelope, None);
+        // If the link refuses the value, its node is told to fetch it.
+        let _ = self.add(link, message, envelope, None);
+    }
+
+    /// Sends a retained message to the nodes that are up, except those to which `plan` sends it anyway.
+    fn send_retained(
+        &mut self,
+        message: &MessageParts<'_>,
+        stamp: u64,
+        plan: &RemotePlan,
+        forwarded: &mut Forwarded,
+    ) {
+        let links = self.routing.links.load();
+        for link in links.values().filter(|link| link.is_up()) {
+            let mut stores = plan.stores.iter();
+            let store = stores.find(|store| store.store_id == link.store.get());
+            match store.filter(|store| store.action != StoreAction::Drop) {
+                // After a failover, the routes of a store may still name its previous node.
+                Some(store) if passes_link(store) && store.node == link.node.0 => {}
+                Some(_) => self.send_value(link, message, stamp),
+                // The message is also delivered without a known subscriber: a client may be subscribing right now, and
+                // may have read the previous one.
+                None => {
+                    let envelope = Envelope {
+                        stamp: Some(stamp),
+                        ..Envelope::default()
+                    };
+                    if let Err(NotSent { number }) = self.add(link, message, envelope, None)
+                        && message.qos == Qos::AtLeastOnce
+                        && let Some(queue) =
+                            offline_destination(link.store.get(), None, link.is_up())
+                    {
+                        forwarded.offline.push((queue, number));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the link that only numbers the messages for a store that no node serves.
+    #[cold]
+    fn link_of_unserved_store(&self, store: u16) -> Option<Arc<Link>> {
+        let links = self.routing.store_links();
+        let link = links.get(&StoreId::new(store)?)?;
+        (link.node == self.routing.me).then(|| link.clone())
     }
 
     /// Sends a message to another node for one member of a shared subscription. `tries` is the
@@ -228,7 +245,7 @@ impl Forwarder {
             ..Envelope::default()
         };
         let link = self.routing.links.get(NodeId(node));
-        if link.is_some_and(|link| self.add(&link, message, envelope, Some(qos))) {
+        if link.is_some_and(|link| self.add(&link, message, envelope, Some(qos)).is_ok()) {
             return ShareOutcome::Sent;
         }
         let groups = &self.routing.groups;
@@ -244,12 +261,22 @@ fn add_once(links: &mut Vec<Arc<Link>>, link: &Arc<Link>) {
     }
 }
 
+/// Returns whether a message is added to the link for its store, which sends it or gives it a number for the queue.
+fn passes_link(store: &StoreDelivery) -> bool {
+    match store.action {
+        StoreAction::Send => true,
+        StoreAction::Queue(destination) => destination.is_numbered(),
+        StoreAction::Drop => false,
+    }
+}
+
 /// Returns whether a plan sends its message to a node now, and the publisher waits for the confirmation.
-fn awaits_node(plan: &RemotePlan, other: NodeId) -> bool {
+fn awaits_node(plan: &RemotePlan, qos: Qos, other: NodeId) -> bool {
     let is_awaited_store = |store: &StoreDelivery| {
         store.node == other.0
             && store.action == StoreAction::Send
-            && store.clean.max(store.persistent) > Some(Qos::AtMostOnce)
+            && (qos == Qos::AtLeastOnce
+                || store.clean.max(store.persistent) > Some(Qos::AtMostOnce))
     };
     let is_awaited_group = |group: &GroupDelivery| match group.destination {
         GroupDestination::Node { node, qos, .. } => node == other.0 && qos != Qos::AtMostOnce,
@@ -271,7 +298,7 @@ const MAX_PREFERRED_NODES_TRIED: u8 = 4;
 
 impl ports::Forwarder for Forwarder {
     fn plan(&mut self, request: PlanRequest<'_>) -> RemotePlan {
-        planning::plan(&self.routing, &mut self.cache, self.thread, &request)
+        planning::plan(&self.routing, &mut self.cache, &request)
     }
 
     fn send(
@@ -283,49 +310,38 @@ impl ports::Forwarder for Forwarder {
         let mut forwarded = Forwarded::default();
         let links = self.routing.links.load();
         if let Some(stamp) = stamp {
-            // Every node keeps retained messages, with or without subscribers.
-            for link in links.values().filter(|link| link.is_up()) {
-                // After a failover, the routes of a store may still name its previous node.
-                let mut stores = plan.stores.iter();
-                let store = stores.find(|store| store.store_id == link.store.get());
-                let recipients = match store.map(|store| store.action) {
-                    Some(StoreAction::Send) if store.is_some_and(|it| it.node == link.node.0) => {
-                        continue;
-                    }
-                    Some(StoreAction::Send) => Recipients::RetainedOnly,
-                    // The node's subscribers get the message later, from this node's queue for that node. The retained
-                    // copy is sent now, because all nodes that are up must have it before the publisher is
-                    // acknowledged.
-                    Some(StoreAction::Queue(_)) => Recipients::RetainedOnly,
-                    Some(StoreAction::Drop) | None => Recipients::All,
-                };
-                self.send_retained(link, message, stamp, recipients);
-            }
+            self.send_retained(message, stamp, plan, &mut forwarded);
         }
         for store in &plan.stores {
             let subscribed = store.clean.max(store.persistent);
-            let link = match store.action {
-                StoreAction::Send => links.get(&NodeId(store.node)),
-                StoreAction::Drop => None,
-                StoreAction::Queue(_) => continue,
+            let unserved;
+            let link = match links.get(&NodeId(store.node)) {
+                _ if store.action == StoreAction::Drop => None,
+                _ if !passes_link(store) => continue,
+                Some(link) => Some(link),
+                None => {
+                    unserved = self.link_of_unserved_store(store.store_id);
+                    unserved.as_ref()
+                }
             };
             let envelope = Envelope {
                 stamp,
                 ..Envelope::default()
             };
-            if link.is_some_and(|link| self.add(link, message, envelope, subscribed)) {
-                forwarded.matched += 1;
-                continue;
-            }
-            // If the node has gone down or become unresponsive since the message was planned, the
-            // message is queued.
-            let is_up = link.is_some_and(|link| link.is_up());
-            match offline_destination(store, is_up) {
-                Some(destination) => {
-                    link.inspect(|link| link.block_during_mode_change());
-                    forwarded.offline.push(destination);
+            let number = match link.map(|link| self.add(link, message, envelope, subscribed)) {
+                Some(Ok(())) => {
+                    forwarded.matched += 1;
+                    continue;
                 }
-                None => {
+                Some(Err(NotSent { number })) => number,
+                None => None,
+            };
+            let is_up = link.is_some_and(|link| link.is_up());
+            match offline_destination(store.store_id, store.persistent, is_up) {
+                Some(queue) if message.qos == Qos::AtLeastOnce => {
+                    forwarded.offline.push((queue, number));
+                }
+                _ => {
                     forwarded.matched += 1;
                     let qos = confirmed_qos(message, stamp, subscribed);
                     forwarded.full += usize::from(qos != Qos::AtMostOnce);
@@ -341,7 +357,7 @@ impl ports::Forwarder for Forwarder {
                 GroupDestination::Queue(_) => continue,
             };
             match outcome {
-                ShareOutcome::Queue(destination) => forwarded.offline.push(destination),
+                ShareOutcome::Queue(destination) => forwarded.offline.push((destination, None)),
                 ShareOutcome::Sent => forwarded.matched += 1,
                 ShareOutcome::NoMembers => {
                     forwarded.matched += 1;
@@ -357,33 +373,12 @@ impl ports::Forwarder for Forwarder {
         message: &MessageParts<'_>,
         plan: &RemotePlan,
     ) -> Option<Arc<PendingAcks>> {
-        let is_queued = |store: &&StoreDelivery| matches!(store.action, StoreAction::Queue(_));
-        let queued_for = || {
-            plan.stores
-                .iter()
-                .filter(is_queued)
-                .map(|store| NodeId(store.node))
-        };
-        let thread = self.thread;
         let mut acks = None;
-        let mut wait_for =
-            |link: &Link| link.wait_for_ordered_messages(thread, OrderKey::of(message), &mut acks);
-        if message.qos == Qos::ExactlyOnce {
-            for node in queued_for() {
-                if let Some(link) = self.routing.links.load().get(&node) {
-                    wait_for(link);
-                }
-            }
-        } else if !self.bypassed_links.is_empty() {
-            self.bypassed_links
-                .retain(|link| link.has_ordered_qos_1_messages(thread));
-            for link in &self.bypassed_links {
-                // A message that bypasses the queue too follows the earlier ones in their lane.
-                if !link.must_queue_qos_1_messages(thread)
-                    || queued_for().any(|node| node == link.node)
-                {
-                    wait_for(link);
-                }
+        for store in &plan.stores {
+            if let StoreAction::Queue(_) = store.action
+                && let Some(link) = self.routing.links.load().get(&NodeId(store.node))
+            {
+                link.wait_for_qos_2_messages(self.thread, message.publisher, &mut acks);
             }
         }
         acks
@@ -406,7 +401,7 @@ impl ports::Forwarder for Forwarder {
         };
         self.congested_links
             .iter()
-            .filter(|link| is_retained || awaits_node(plan, link.node))
+            .filter(|link| is_retained || awaits_node(plan, message.qos, link.node))
             .find_map(|link| {
                 let wait = link.request_credit(self.thread, message);
                 wait.filter(|_| !has_turn_after(link.node))
@@ -417,13 +412,13 @@ impl ports::Forwarder for Forwarder {
         let links = self.routing.links.load();
         links
             .values()
-            .any(|link| link.store.get() == store_id && link.is_silent())
+            .any(|link| link.store.get() == store_id && link.stage() == Stage::Silent)
     }
 
     fn replace_retained(&mut self, message: &MessageParts<'_>, stamp: u64) {
         let routing = self.routing.clone();
         for link in routing.links.load().values().filter(|link| link.is_up()) {
-            self.send_retained(link, message, stamp, Recipients::RetainedOnly);
+            self.send_value(link, message, stamp);
         }
     }
 
@@ -446,8 +441,8 @@ impl ports::Forwarder for Forwarder {
         {
             // The other node confirms an empty batch only after all earlier batches of the same
             // lane, which is an ordered sequence.
-            for class in [DeliveryClass::Queued, DeliveryClass::Awaited] {
-                link.add(header, class, None, Some(acks), |_| ());
+            for class in [DeliveryClass::Shared, DeliveryClass::Awaited] {
+                let _ = link.add(header, class, None, Some(acks), |_| ());
             }
             link.wait_for_all_threads(acks);
             link.flush(self.thread);

@@ -125,7 +125,7 @@ impl Incoming {
     pub fn receive(
         &self,
         from: NodeId,
-        header: BatchHeader,
+        mut header: BatchHeader,
         mut messages: Reader<'_>,
         reply: Option<&Arc<dyn ReturnPath>>,
     ) -> Result<(), DecodeError> {
@@ -174,6 +174,7 @@ impl Incoming {
             let mut repeats = RepeatFilter::new(&self.router);
             while !messages.is_empty() {
                 let (message, envelope) = read_message(&mut messages, now)?;
+                let number = header.take_number(message.qos, &envelope);
                 // `may_wait` allows a delay of the batch's confirmation. Messages of shared subscriptions rule that
                 // out: if this node failed during the delay, the sender would deliver them again to other members.
                 may_wait = may_wait
@@ -189,6 +190,7 @@ impl Incoming {
                             recipients: envelope.recipients,
                             is_retained: envelope.stamp.is_some(),
                             stored_in: envelope.stored_in,
+                            number,
                         };
                         state.publish(message, envelope.stamp, origin)?
                     }

@@ -2,15 +2,17 @@
 //! are kept until they are confirmed.
 
 use std::collections::VecDeque;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dunlin_meta::Epoch;
 use dunlin_peer::SendError;
 use dunlin_router::ports::PendingAcks;
+use dunlin_session::{MessageNumber, SessionId};
+use foldhash::HashMap;
 
 use crate::frames::messages::BatchHeader;
-use crate::messages::ordered::{OrderKey, OrderedMessages};
 use crate::messages::window::Window;
 
 /// Maximum size of unconfirmed batches in a lane. Messages that a publisher waits for may exceed
@@ -19,7 +21,7 @@ pub(super) const MAX_UNCONFIRMED_BYTES: usize = 16 << 20;
 /// Size at which a batch of messages is sent without waiting for more messages.
 pub(super) const MAX_BATCH_BYTES: usize = 256 << 10;
 /// Space for the header in front of the messages of a batch, so that a large batch needs no copy.
-const HEADER_SPACE: usize = 40;
+const HEADER_SPACE: usize = 64;
 
 /// Calls of [`OutgoingBatchLane::tick_and_build_confirmation_request`] (10 per second) after which a missing
 /// confirmation is requested again.
@@ -42,17 +44,15 @@ pub(super) enum AwaitedConfirmation {
     Node,
 }
 
-/// Way in which QoS 1 messages are delivered to another node.
+/// What a lane does with its QoS 1 messages. Follows the stage of its link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum LinkMode {
-    /// Messages are sent immediately.
+pub(super) enum LaneMode {
     #[default]
-    Direct,
-    /// Messages are added to the queue for the node.
-    Queued,
-    /// New messages wait until the node has received all QoS 1 messages in its queue.
-    Draining,
+    Send,
+    /// The lane numbers messages for the queue, and has no batches.
+    Queue,
+    /// Batches wait until the node has received all QoS 1 messages in its queue.
+    Hold,
 }
 
 #[derive(Default)]
@@ -61,6 +61,10 @@ pub(super) struct OutgoingBatchLane {
     pending_messages: Vec<u8>,
     /// Header of the next batch.
     header: BatchHeader,
+    /// Number of the next numbered message. `None` until all nodes understand numbers.
+    next_message: Option<MessageNumber>,
+    /// Number of the first numbered message in the next batch.
+    first_pending_message: Option<MessageNumber>,
     /// Publishers that wait until the receiving node has stored the next batch, or until this node has moved the
     /// batch's messages to its queue for that node.
     waiters: AckWaiters,
@@ -81,14 +85,16 @@ pub(super) struct OutgoingBatchLane {
     unconfirmed_bytes: usize,
     /// Window that includes `unconfirmed_bytes`.
     window: Arc<Window>,
-    ordered: OrderedMessages,
+    /// Publishers of the unconfirmed QoS 2 messages, each with the number of its last batch.
+    qos_2_publishers: HashMap<SessionId, u64>,
+    /// Entries that were made in `qos_2_publishers`, oldest first.
+    qos_2_entries: VecDeque<(SessionId, u64)>,
     /// Number of unconfirmed batches that were sent over the current connection.
     sent: usize,
     /// Number of calls of [`OutgoingBatchLane::tick_and_build_confirmation_request`] since the last confirmation.
     ticks_without_confirmation: u32,
-    /// Whether this lane's messages are currently sent, queued or held back. Follows the mode of the link to the node
-    /// if the lane carries QoS 1 messages that can be queued, and is always `Direct` otherwise.
-    pub mode: LinkMode,
+    /// Always [`LaneMode::Send`] in a lane that isn't for QoS 1.
+    pub mode: LaneMode,
 }
 
 struct Batch {
@@ -191,23 +197,51 @@ impl OutgoingBatchLane {
         }
     }
 
-    /// Records that the next batch contains a message that newer ones with this key must not overtake. The caller must
-    /// already have requested a confirmation for that batch.
-    pub fn add_ordered_message(&mut self, key: OrderKey) {
-        self.ordered.add(key, self.last + 1);
+    /// Gives numbers of this sequence to later messages. The next batch must be empty.
+    pub fn start_numbering(&mut self, sequence: NonZeroU64) {
+        debug_assert!(
+            self.next_message.is_none() && !self.has_pending_messages(),
+            "a lane has one sequence, which begins with a batch"
+        );
+        self.next_message = Some(MessageNumber {
+            sequence,
+            position: 0,
+        });
     }
 
-    pub fn has_ordered_qos_1_messages(&self) -> bool {
-        self.ordered.has_qos_1_messages()
+    /// Gives the next number to a message that is about to be added to the next batch.
+    #[inline]
+    pub fn number_message(&mut self) {
+        let number = self.next_message.as_mut().map(MessageNumber::take);
+        self.first_pending_message = self.first_pending_message.or(number);
     }
 
-    /// Makes `acks` wait for the confirmation of the ordered messages with `key`, if any is missing.
-    pub fn wait_for_ordered_messages(
+    /// Returns the next number, for a message that goes to the queue.
+    pub fn number_queued_message(&mut self) -> Option<MessageNumber> {
+        debug_assert!(
+            self.mode == LaneMode::Queue
+                && self.unconfirmed.is_empty()
+                && self.first_pending_message.is_none(),
+            "a message only enters the queue behind all earlier ones of its lane"
+        );
+        self.next_message.as_mut().map(MessageNumber::take)
+    }
+
+    /// Records that the next batch contains a QoS 2 message. The caller must have requested its confirmation.
+    pub fn note_qos_2_message(&mut self, publisher: SessionId) {
+        let batch = self.last + 1;
+        if self.qos_2_publishers.insert(publisher, batch) != Some(batch) {
+            self.qos_2_entries.push_back((publisher, batch));
+        }
+    }
+
+    /// Makes `acks` wait for the confirmation of the QoS 2 messages of `publisher`, if any is missing.
+    pub fn wait_for_qos_2_messages(
         &mut self,
-        key: OrderKey,
+        publisher: SessionId,
         acks: &mut Option<Arc<PendingAcks>>,
     ) {
-        let Some(number) = self.ordered.last_batch(key) else {
+        let Some(&number) = self.qos_2_publishers.get(&publisher) else {
             return;
         };
         let acks = acks.get_or_insert_default();
@@ -245,11 +279,16 @@ impl OutgoingBatchLane {
         if !is_confirmed && !self.has_pending_messages() {
             return;
         }
+        debug_assert!(
+            is_confirmed || self.first_pending_message.is_none(),
+            "a numbered message is kept until it is confirmed"
+        );
         self.has_unnumbered = !is_confirmed;
         let number = if is_confirmed { self.last + 1 } else { 0 };
         let header = BatchHeader {
             number,
             receiver_epoch,
+            first_message: self.first_pending_message.take(),
             ..self.header
         };
         let frame = self.take_frame(header);
@@ -301,9 +340,9 @@ impl OutgoingBatchLane {
     }
 
     /// Sends the waiting batches, in order, until the connection is full. Sends nothing while the
-    /// lane is draining.
+    /// lane holds its batches.
     pub fn send_unsent(&mut self, send: impl Fn(u16, Bytes) -> Result<(), SendError>) {
-        while self.mode != LinkMode::Draining
+        while self.mode != LaneMode::Hold
             && let Some(batch) = self.unconfirmed.get_mut(self.sent)
             && batch.held_until <= self.released
             && send(batch.header.thread, batch.frame.clone()).is_ok()
@@ -343,7 +382,14 @@ impl OutgoingBatchLane {
             confirmed.extend(batch.node_waiters);
         }
         self.window.remove(bytes_before - self.unconfirmed_bytes);
-        self.ordered.confirm(self.last_confirmed());
+        let last = self.last_confirmed();
+        while let Some((publisher, batch)) =
+            self.qos_2_entries.pop_front_if(|entry| entry.1 <= last)
+        {
+            if self.qos_2_publishers.get(&publisher) == Some(&batch) {
+                self.qos_2_publishers.remove(&publisher);
+            }
+        }
         self.assert_invariants();
         confirmed
     }
@@ -389,12 +435,6 @@ impl OutgoingBatchLane {
         self.ticks_without_confirmation as usize >= TICKS_BEFORE_UNRESPONSIVE as usize + extra_ticks
     }
 
-    /// Makes the node count as unresponsive until it confirms a batch.
-    pub fn set_unresponsive(&mut self) {
-        // This count exceeds every timeout in `is_unresponsive`, and can still be incremented without overflow.
-        self.ticks_without_confirmation = 1_000_000_000;
-    }
-
     /// Removes all unconfirmed batches and passes them to `keep`. Publishers that wait for these batches are appended
     /// to `waiters` if queueing the messages satisfies them, and to `node_waiters` if the receiving node must store
     /// them.
@@ -411,7 +451,8 @@ impl OutgoingBatchLane {
         }
         self.window.remove(self.unconfirmed_bytes);
         self.unconfirmed_bytes = 0;
-        self.ordered = OrderedMessages::default();
+        self.qos_2_publishers.clear();
+        self.qos_2_entries.clear();
         self.has_unnumbered = false;
         self.sent = 0;
         self.ticks_without_confirmation = 0;

@@ -1,24 +1,23 @@
-//! Messages to one other node, collected per thread and sent in batches. Batches that need a
-//! confirmation are kept until they are confirmed.
+//! Way of messages to one other node. They are collected per thread and sent in batches, which are kept until the node
+//! confirms them. Above a [`Window`] of unconfirmed batches, publishers take turns.
 //!
-//! Publishers of QoS 1 messages do not wait long for an unresponsive node. Their unconfirmed
-//! messages are moved to the queue for that node, and new ones are added to the queue.
+//! The QoS 1 messages of a thread form one numbered sequence. If the node doesn't confirm them, the sequence continues
+//! in the queue for that node, from its first unconfirmed message on. The node drops the numbers that it already has.
 //!
 //! ```text
-//!  Direct ── node is down, or unresponsive for 2 s ──▶ Queued
-//!     ▲                                                  │
-//!     └── no QoS 1 queued ─ Draining ◀── queue is short ─┘
+//!            ┌────────── no confirmation for 2 s ──────────┬───────────────────────────┐
+//!            ▼                                             │                           │
+//!         Silent ── confirmation ──▶ Queued ── short ──▶ Draining ── queue empty ──▶ Direct
+//!                                      ▲       queue       ▲                           │
+//!  any stage ──▶ Down ── marked up ────┘                   └── late message queued ────┘
 //! ```
 //!
-//! A publishing thread decides whether to send or queue a message while another thread may be changing the mode.
-//! Decision 071 explains how the order is kept.
-//!
-//! In every mode, publishers take turns while the unconfirmed batches use up a [`Window`].
+//! This file has all changes of the [`Stage`]. Decision 071 gives the reasons.
 
-mod modes;
 #[cfg(test)]
 mod tests;
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
@@ -27,18 +26,17 @@ use dunlin_codec::Qos;
 use dunlin_meta::{Epoch, NodeId, StoreId};
 use dunlin_peer::{Channel, MessagePath, SendError, Transport};
 use dunlin_router::ports::PendingAcks;
-use dunlin_session::{MessageParts, SessionId};
+use dunlin_session::{MessageNumber, MessageParts, SessionId};
 use parking_lot::Mutex;
 
 use crate::frames::control::BulkFrame;
 use crate::frames::encode;
 use crate::frames::messages::BatchHeader;
-use crate::messages::lane::AwaitedConfirmation;
-use crate::messages::ordered::OrderKey;
+use crate::messages::lane::{AwaitedConfirmation, LaneMode};
 use crate::messages::split_lane::{LARGE_MESSAGE_LANE_BIT, SplitLane};
 use crate::messages::window::Window;
 
-pub(crate) use crate::messages::lane::{AckWaiters, LinkMode};
+pub(crate) use crate::messages::lane::AckWaiters;
 pub(crate) use crate::messages::split_lane::LaneKey;
 
 /// Thread number in the header of batches whose messages came from another node, or were rerouted. The receiver
@@ -48,25 +46,69 @@ pub(crate) const REFORWARDING_THREAD_NUMBER: u16 = 0;
 /// Thread number of the first worker. The other workers follow, and then all other threads.
 pub(crate) const FIRST_WORKER_THREAD: u16 = 1;
 
+/// State of the way of QoS 1 messages to a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Stage {
+    /// The metadata log doesn't list the node as up. Messages for its persistent sessions are queued.
+    Down,
+    /// The node has stopped confirming batches. Messages are queued.
+    Silent,
+    /// The node responds, and takes its queue. Messages are queued behind the others.
+    Queued,
+    /// The queue is short. New messages wait on the link until it is empty.
+    Draining,
+    /// Messages are sent at once.
+    Direct,
+}
+
+impl Stage {
+    /// All stages, in the order of their numbers.
+    const ALL: [Stage; 5] = [
+        Stage::Down,
+        Stage::Silent,
+        Stage::Queued,
+        Stage::Draining,
+        Stage::Direct,
+    ];
+
+    fn may_become(self, next: Stage) -> bool {
+        use Stage::{Direct, Down, Draining, Queued, Silent};
+        matches!(
+            (self, next),
+            (_, Down)
+                | (Down | Silent, Queued)
+                | (Queued | Direct, Draining)
+                | (Draining, Direct)
+                | (Draining | Direct, Silent)
+        )
+    }
+}
+
 /// Handling of a message if the receiving node does not respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeliveryClass {
-    /// For QoS 1 messages. If the receiving node does not respond, the message moves to this node's queue for that
-    /// node, and its publisher is acknowledged.
-    Queued,
-    /// For retained QoS 1 messages. If the receiving node does not respond, the message moves to this node's queue for
-    /// that node, but its publisher waits until the receiving node has stored the retained copy.
-    Retained,
-    /// For QoS 2 messages to non-shared subscriptions, and for QoS 1 messages without a subscriber above QoS 0 while others
-    /// are queued. The message stays on the link until the receiving node confirms it. If its publisher waits for that,
-    /// newer messages with the same key wait too before they take another way.
-    Ordered(OrderKey),
-    /// For messages that are never queued: QoS 2 messages for shared subscriptions, and messages that only update the
-    /// retained copy. The message stays on the link until the receiving node confirms it.
+    /// QoS 1 for non-shared subscriptions. The message moves to the queue for the node, and its publisher is
+    /// acknowledged. If it is retained, the publisher also waits until the node has the value, which is sent separately.
+    Numbered { is_retained: bool },
+    /// QoS 1 for a shared subscription. The message goes to another member, or to a queue.
+    Shared,
+    /// QoS 2 for non-shared subscriptions. The message stays on the link until the node confirms it, and the publisher's
+    /// next one doesn't enter the queue before that.
+    Qos2,
+    /// QoS 2 for a shared subscription, or a retained value without a delivery. The message stays on the link until the
+    /// node confirms it.
     Awaited,
     /// QoS 0: no publisher waits for the message. It can be lost if the link breaks, and is dropped if
     /// too much is waiting.
     AtMostOnce,
+}
+
+/// Error for a message that a link doesn't send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NotSent {
+    /// Number with which a message of [`DeliveryClass::Numbered`] enters the queue for the node.
+    pub number: Option<MessageNumber>,
 }
 
 /// Connection for messages to another node.
@@ -83,23 +125,21 @@ pub(crate) struct Link {
     replaced_epoch: AtomicU64,
     /// Whether a retained message for the node was dropped, so that the node must be told.
     has_missed_retained: AtomicBool,
-    /// [`LinkMode`] as a number.
-    mode: AtomicU8,
-    /// Held while the mode changes, which includes moving unconfirmed messages to the queue. Locked before any lane.
+    /// [`Stage`] as a number.
+    stage: AtomicU8,
+    /// Held while the stage changes, which includes moving unconfirmed messages to the queue. Locked before any lane.
     switching: Mutex<()>,
     /// Number of QoS 1 messages that were added to the queue for the node.
     queued_count: AtomicU64,
-    /// Two lanes (ordered sequences of messages) for each sending thread: one for
-    /// [`DeliveryClass::Queued`] and [`DeliveryClass::Retained`], and one for other messages.
+    /// Two lanes (ordered sequences of messages) for each sending thread: one for QoS 1, and one for other messages.
     lanes: Vec<Mutex<SplitLane>>,
-    /// Whether the node has confirmed nothing since [`Link::start_queueing`].
-    is_silent: AtomicBool,
     small_window: Arc<Window>,
     /// Large messages have their own window, so that they don't stop the publishers of small ones.
     large_window: Arc<Window>,
 }
 
 impl Link {
+    /// Creates a link in the stage [`Stage::Down`].
     pub fn new(
         node: NodeId,
         store: StoreId,
@@ -110,7 +150,7 @@ impl Link {
         let large_window = Arc::<Window>::default();
         let lane = || Mutex::new(SplitLane::new(small_window.clone(), large_window.clone()));
         let lanes = (0..2 * threads).map(|_| lane()).collect();
-        Link {
+        let link = Link {
             node,
             store,
             transport,
@@ -118,23 +158,32 @@ impl Link {
             process: AtomicU64::new(0),
             replaced_epoch: AtomicU64::new(u64::MAX),
             has_missed_retained: AtomicBool::new(false),
-            mode: AtomicU8::new(LinkMode::Direct as u8),
+            stage: AtomicU8::new(Stage::Down as u8),
             switching: Mutex::default(),
             queued_count: AtomicU64::new(0),
             lanes,
-            is_silent: AtomicBool::new(false),
             small_window,
             large_window,
+        };
+        link.set_lane_mode(LaneMode::Queue);
+        link
+    }
+
+    /// Numbers all later QoS 1 messages. Call it once, when all nodes understand numbers.
+    pub fn start_numbering(&self, mut new_sequence: impl FnMut() -> NonZeroU64) {
+        for lane in self.qos_1_lanes() {
+            let mut lane = lane.lock();
+            self.flush_lane(&mut lane);
+            lane.start_numbering(&mut new_sequence);
         }
+    }
+
+    fn qos_1_lanes(&self) -> impl Iterator<Item = &Mutex<SplitLane>> {
+        self.lanes.iter().step_by(2)
     }
 
     pub fn is_up(&self) -> bool {
         self.epoch.load(Ordering::Relaxed) != 0
-    }
-
-    pub fn set_up(&self, epoch: Epoch, process: u64) {
-        self.process.store(process, Ordering::Relaxed);
-        self.epoch.store(epoch.0, Ordering::Relaxed);
     }
 
     /// Records that a failover has given the linked node's session store to another node. `epoch` is the last epoch in
@@ -161,8 +210,9 @@ impl Link {
     /// Adds a message to the next batch that a thread sends to the linked node. `put` encodes the message, and `key`
     /// names its publisher and size. To request only a confirmation, pass no `key` and a `put` that writes nothing.
     ///
-    /// Returns `false` if the node is down or the message must be queued. Also returns `false` if too much data is
-    /// unconfirmed and no publisher waits for this message.
+    /// # Errors
+    /// The node is down, or the message must be queued. Or too much data is unconfirmed, and no publisher waits for
+    /// this message.
     pub fn add(
         &self,
         header: BatchHeader,
@@ -170,8 +220,9 @@ impl Link {
         key: Option<LaneKey>,
         acks: Option<&Arc<PendingAcks>>,
         put: impl FnOnce(&mut Vec<u8>),
-    ) -> bool {
-        let is_other = !matches!(class, DeliveryClass::Queued | DeliveryClass::Retained);
+    ) -> Result<(), NotSent> {
+        let is_numbered = matches!(class, DeliveryClass::Numbered { .. });
+        let is_other = !is_numbered && class != DeliveryClass::Shared;
         let number = 2 * header.thread + u16::from(is_other);
         let mut lanes = self.lanes[usize::from(number)].lock();
         // Messages that are passed on from another node never use the separate lane for large messages: the receiver
@@ -184,8 +235,17 @@ impl Link {
             None => lanes.small.is_full(),
         };
         let is_awaited = acks.is_some() && class != DeliveryClass::AtMostOnce;
-        if !is_awaited && is_full || lanes.mode() == LinkMode::Queued || !self.is_up() {
-            return false;
+        let is_queued = lanes.mode() == LaneMode::Queue;
+        if is_numbered {
+            debug_assert!(is_awaited, "a publisher waits for each numbered message");
+            // Only the lane decides. While a change of the stage hasn't reached it, the message joins the unconfirmed
+            // ones, and moves to the queue with them.
+            if is_queued {
+                let number = lanes.small.number_queued_message();
+                return Err(NotSent { number });
+            }
+        } else if !is_awaited && is_full || is_queued || !self.is_up() {
+            return Err(NotSent { number: None });
         }
         let header = BatchHeader {
             thread: number,
@@ -197,18 +257,23 @@ impl Link {
         };
         if let Some(acks) = acks {
             let awaited = match class {
-                DeliveryClass::Queued => AwaitedConfirmation::Queue,
+                DeliveryClass::Numbered { is_retained: false } | DeliveryClass::Shared => {
+                    AwaitedConfirmation::Queue
+                }
                 _ => AwaitedConfirmation::Node,
             };
             lane.add_waiter(acks, awaited);
-            if let DeliveryClass::Ordered(order) = class {
-                lane.add_ordered_message(order);
+            if let (DeliveryClass::Qos2, Some(key)) = (class, key) {
+                lane.note_qos_2_message(key.publisher);
             }
+        }
+        if is_numbered {
+            lane.number_message();
         }
         if lane.add(header, put) {
             self.flush_lane(&mut lanes);
         }
-        true
+        Ok(())
     }
 
     pub fn resize_windows(&self, bytes: usize) {
@@ -278,25 +343,19 @@ impl Link {
         });
     }
 
-    /// Makes `acks` wait until the node has confirmed a thread's messages of [`DeliveryClass::Ordered`] with `key`.
-    /// Creates `acks` only if a confirmation is missing.
-    pub fn wait_for_ordered_messages(
+    /// Makes `acks` wait until the node has confirmed the messages of [`DeliveryClass::Qos2`] that `publisher` has
+    /// published on a thread. Creates `acks` only if a confirmation is missing.
+    pub fn wait_for_qos_2_messages(
         &self,
         thread: u16,
-        key: OrderKey,
+        publisher: SessionId,
         acks: &mut Option<Arc<PendingAcks>>,
     ) {
         let mut lane = self.lanes[2 * usize::from(thread) + 1].lock();
-        lane.wait_for_ordered_messages(key, acks);
+        lane.wait_for_qos_2_messages(publisher, acks);
         if acks.is_some() {
             self.flush_lane(&mut lane);
         }
-    }
-
-    /// Returns whether any QoS 1 message of [`DeliveryClass::Ordered`] from a thread is unconfirmed.
-    pub fn has_ordered_qos_1_messages(&self, thread: u16) -> bool {
-        let lane = self.lanes[2 * usize::from(thread) + 1].lock();
-        lane.has_ordered_qos_1_messages()
     }
 
     /// Calls `add`, which registers a waiter for confirmations, on each of the batch sequences in `lanes`, and then
@@ -311,7 +370,7 @@ impl Link {
             .cycle();
         for (lane, awaited) in lanes.iter().zip(awaited) {
             let mut lane = lane.lock();
-            if lane.mode() != LinkMode::Queued && self.is_up() {
+            if lane.mode() != LaneMode::Queue && self.is_up() {
                 add(&mut lane, awaited);
                 self.flush_lane(&mut lane);
             }
@@ -359,8 +418,8 @@ impl Link {
         else {
             return;
         };
-        if self.is_silent() {
-            self.is_silent.store(false, Ordering::Relaxed);
+        if self.stage() == Stage::Silent {
+            self.end_silence();
         }
         let mut lane = lane.lock();
         let waiters = lane.confirm(thread, epoch, number);
@@ -408,5 +467,160 @@ impl Link {
         }
         self.small_window.tick();
         self.large_window.tick();
+    }
+
+    /// Sends encoded retained values to the node, which must be up. The result is complete when the node has them.
+    pub fn send_retained_values(&self, header: BatchHeader, values: &[u8]) -> Arc<PendingAcks> {
+        let sent = Arc::<PendingAcks>::default();
+        let number = 2 * header.thread + 1;
+        let mut lane = self.lanes[usize::from(number)].lock();
+        let header = BatchHeader {
+            thread: number,
+            ..header
+        };
+        lane.small.add_waiter(&sent, AwaitedConfirmation::Node);
+        lane.small.add(header, |messages| messages.extend(values));
+        self.flush_lane(&mut lane);
+        sent
+    }
+}
+
+/// Changes of the stage.
+impl Link {
+    #[inline]
+    pub fn stage(&self) -> Stage {
+        Stage::ALL[usize::from(self.stage.load(Ordering::SeqCst))]
+    }
+
+    /// Changes the stage. The caller holds the lock `switching`.
+    fn set_stage(&self, next: Stage) {
+        let before = self.stage.swap(next as u8, Ordering::SeqCst);
+        let before = Stage::ALL[usize::from(before)];
+        debug_assert!(before.may_become(next), "{next:?} can't follow {before:?}");
+    }
+
+    fn set_lane_mode(&self, mode: LaneMode) {
+        for lane in self.qos_1_lanes() {
+            let mut lane = lane.lock();
+            lane.set_mode(mode);
+            self.send_unsent(&mut lane);
+        }
+    }
+
+    /// Returns whether the node is up and its messages are not queued.
+    #[inline]
+    pub fn is_responsive(&self) -> bool {
+        matches!(self.stage(), Stage::Draining | Stage::Direct)
+    }
+
+    /// Returns whether the node has not confirmed messages for too long.
+    pub fn is_unresponsive(&self) -> bool {
+        let large_bytes = self.large_window.unconfirmed_bytes();
+        let mut lanes = self.lanes.iter();
+        self.stage() == Stage::Silent || lanes.any(|lane| lane.lock().is_unresponsive(large_bytes))
+    }
+
+    /// Records that the node, which was down, is up in a new epoch.
+    pub fn set_up(&self, epoch: Epoch, process: u64) {
+        let _switching = self.switching.lock();
+        self.process.store(process, Ordering::Relaxed);
+        self.epoch.store(epoch.0, Ordering::Relaxed);
+        self.set_stage(Stage::Queued);
+    }
+
+    /// Records that the linked node is down, which ends all its clean sessions. Passes unconfirmed batches to
+    /// `requeue_batch`, which must queue or reroute their messages, and returns the publishers that wait for them.
+    pub fn set_down(&self, mut requeue_batch: impl FnMut(&[u8])) -> AckWaiters {
+        let _switching = self.switching.lock();
+        self.set_stage(Stage::Down);
+        self.epoch.store(0, Ordering::Relaxed);
+        self.has_missed_retained.store(false, Ordering::Relaxed);
+        let (mut waiters, mut node_waiters) = self.move_to_queue(&mut requeue_batch);
+        for lane in self.lanes.iter().skip(1).step_by(2) {
+            let mut lane = lane.lock();
+            self.flush_lane(&mut lane);
+            lane.drain_unconfirmed_batches(&mut requeue_batch, &mut waiters, &mut node_waiters);
+        }
+        waiters.append(&mut node_waiters);
+        waiters
+    }
+
+    /// Records that a [responsive](Link::is_responsive) node has stopped confirming. Passes each unconfirmed batch of
+    /// QoS 1 messages to `requeue_batch`, which must add the messages to the queue. Returns two lists of publishers: those
+    /// that wait until the messages are queued, and those that also wait until the node has their retained values.
+    ///
+    /// The caller must then [send these values](Link::send_retained_values), whose confirmation ends the silence.
+    pub fn set_silent(&self, requeue_batch: impl FnMut(&[u8])) -> (AckWaiters, AckWaiters) {
+        let _switching = self.switching.lock();
+        self.set_stage(Stage::Silent);
+        self.move_to_queue(requeue_batch)
+    }
+
+    fn move_to_queue(&self, mut requeue_batch: impl FnMut(&[u8])) -> (AckWaiters, AckWaiters) {
+        let (mut waiters, mut node_waiters) = Default::default();
+        for lane in self.qos_1_lanes() {
+            let mut lane = lane.lock();
+            self.flush_lane(&mut lane);
+            lane.drain_unconfirmed_batches(&mut requeue_batch, &mut waiters, &mut node_waiters);
+            // The lock has blocked the sending thread until now, so its next messages are queued after these.
+            lane.set_mode(LaneMode::Queue);
+        }
+        // The other lanes can still use up a window, but queued messages need no credit from it.
+        self.small_window.wake_all();
+        self.large_window.wake_all();
+        (waiters, node_waiters)
+    }
+
+    fn end_silence(&self) {
+        let _switching = self.switching.lock();
+        if self.stage() == Stage::Silent {
+            self.set_stage(Stage::Queued);
+        }
+    }
+
+    /// Stops adding QoS 1 messages to the queue for the node, if it responds.
+    pub fn start_draining(&self) {
+        self.hold_batches(Stage::Queued);
+    }
+
+    fn hold_batches(&self, from: Stage) {
+        let _switching = self.switching.lock();
+        if self.stage() == from {
+            self.set_lane_mode(LaneMode::Hold);
+            self.set_stage(Stage::Draining);
+        }
+    }
+
+    /// Records that a numbered message has entered the queue for the node. That happens a moment after it has got its
+    /// number, which can also come from the link to the store's previous node. If this link has resumed meanwhile, it
+    /// drains the queue again.
+    pub fn message_queued(&self) {
+        self.queued_count.fetch_add(1, Ordering::SeqCst);
+        if self.stage() == Stage::Direct {
+            self.hold_batches(Stage::Direct);
+        }
+    }
+
+    /// Returns the number of calls of [`Link::message_queued`].
+    pub fn queued_count(&self) -> u64 {
+        self.queued_count.load(Ordering::SeqCst)
+    }
+
+    /// Resumes direct sending of QoS 1 messages, after the caller has found none left in the queue for the linked node.
+    /// `delivered` is the value that [`Link::queued_count`] had before the caller looked at the queue. Does nothing if
+    /// more messages were queued since.
+    pub fn finish_draining(&self, delivered: u64) {
+        let _switching = self.switching.lock();
+        if self.stage() != Stage::Draining {
+            return;
+        }
+        // The stage is set before the count is read. So either this thread sees the count of a concurrent
+        // `message_queued`, or that call sees the new stage.
+        self.set_stage(Stage::Direct);
+        if self.queued_count() == delivered {
+            self.set_lane_mode(LaneMode::Send);
+        } else {
+            self.set_stage(Stage::Draining);
+        }
     }
 }

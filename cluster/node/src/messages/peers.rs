@@ -2,17 +2,23 @@
 //! metadata log changes.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use dunlin_meta::{ClusterState, Epoch, Interest, MemberStatus, NodeId, Routes, StoreId};
 use dunlin_peer::Transport;
 use dunlin_router::{Recipients, Router};
+use foldhash::quality::FixedState;
 
 use crate::frames::messages::BatchHeader;
 use crate::messages::hashed_routes::HashedRoutes;
 use crate::messages::link::{Link, REFORWARDING_THREAD_NUMBER};
 use crate::messages::reroute::Rerouter;
 use crate::messages::routing_table::RoutingTable;
+
+/// First cluster version in which QoS 1 messages between nodes have numbers.
+const NUMBERS_VERSION: u16 = 7;
 
 pub(crate) struct Peers {
     me: NodeId,
@@ -25,6 +31,8 @@ pub(crate) struct Peers {
     owners: BTreeMap<StoreId, NodeId>,
     /// Links for session stores that no node serves. They only queue messages.
     unserved_links: BTreeMap<StoreId, Arc<Link>>,
+    /// ID of the next sequence of message numbers. It starts at a random value in each process.
+    next_sequence: NonZeroU64,
 }
 
 impl Peers {
@@ -34,7 +42,9 @@ impl Peers {
         routing: Arc<RoutingTable>,
         transport: Arc<dyn Transport>,
         threads: usize,
+        process: u64,
     ) -> Self {
+        let first_sequence = FixedState::default().hash_one((me, process));
         Peers {
             me,
             router,
@@ -43,12 +53,27 @@ impl Peers {
             threads,
             owners: BTreeMap::new(),
             unserved_links: BTreeMap::new(),
+            next_sequence: NonZeroU64::MIN.saturating_add(first_sequence >> 1),
         }
     }
 
     /// Sets the cluster version, which decides what this node writes into frames.
-    pub fn set_version(&self, version: u16) {
+    pub fn set_version(&mut self, version: u16) {
+        if self.routing.version() < NUMBERS_VERSION && version >= NUMBERS_VERSION {
+            let links = self.routing.links.load();
+            for link in links.values().chain(self.unserved_links.values()) {
+                start_numbering(link, &mut self.next_sequence);
+            }
+        }
         self.routing.set_version(version);
+    }
+
+    fn new_link(&mut self, node: NodeId, store: StoreId) -> Arc<Link> {
+        let link = Link::new(node, store, self.transport.clone(), self.threads);
+        if self.routing.version() >= NUMBERS_VERSION {
+            start_numbering(&link, &mut self.next_sequence);
+        }
+        Arc::new(link)
     }
 
     /// Returns whether the cluster has no other members.
@@ -64,14 +89,8 @@ impl Peers {
             return;
         }
         self.connect(node, state);
-        let link = Link::new(node, store, self.transport.clone(), self.threads);
-        // If an earlier process has left messages in the queue for the node, new messages are
-        // queued after them.
-        let queue = self.router.node_queue(store.get());
-        if queue.is_some_and(|queue| !queue.is_connected() || queue.queue_len() > 0) {
-            link.start_queueing(|_| ());
-        }
-        self.routing.links.insert(Arc::new(link));
+        let link = self.new_link(node, store);
+        self.routing.links.insert(link);
         self.resize_windows();
         // An existing store keeps its link until `update_owner`, which follows the rerouting of unconfirmed messages.
         if is_new_store {
@@ -210,12 +229,12 @@ impl Peers {
 
     /// Returns the link for a session store that no node serves. The link only queues messages.
     fn queue_only_link_for_offline_store(&mut self, store: StoreId) -> Arc<Link> {
-        let new = || {
-            let link = Link::new(self.me, store, self.transport.clone(), self.threads);
-            link.start_queueing(|_| ());
-            Arc::new(link)
-        };
-        self.unserved_links.entry(store).or_insert_with(new).clone()
+        if let Some(link) = self.unserved_links.get(&store) {
+            return link.clone();
+        }
+        let link = self.new_link(self.me, store);
+        self.unserved_links.insert(store, link.clone());
+        link
     }
 
     /// Reroutes the messages that a node has not confirmed: they are queued for its persistent sessions, or sent to
@@ -239,7 +258,7 @@ impl Peers {
                     link.start_draining();
                     link.finish_draining(queued);
                 }
-                let sent = link.send_retained_values(self.header(), &values, false);
+                let sent = link.send_retained_values(self.header(), &values);
                 completion.also_wait_for(sent).confirm(waiters);
             }
             None => completion.confirm(waiters),
@@ -264,9 +283,8 @@ impl Peers {
             let store = Some(link.store);
             let mut rerouter =
                 Rerouter::new(&self.router, &self.routing, store, Recipients::Unshared);
-            let (waiters, node_waiters) = link.start_queueing(|batch| rerouter.reroute(batch));
-            let sent =
-                link.send_retained_values(self.header(), &rerouter.take_retained_values(), true);
+            let (waiters, node_waiters) = link.set_silent(|batch| rerouter.reroute(batch));
+            let sent = link.send_retained_values(self.header(), &rerouter.take_retained_values());
             rerouter
                 .finish()
                 .notify_queue_and_node_waiters(waiters, node_waiters, sent);
@@ -296,4 +314,11 @@ impl Peers {
             ..BatchHeader::default()
         }
     }
+}
+
+fn start_numbering(link: &Link, next_sequence: &mut NonZeroU64) {
+    link.start_numbering(|| {
+        *next_sequence = next_sequence.saturating_add(1);
+        *next_sequence
+    });
 }

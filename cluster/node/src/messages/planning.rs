@@ -17,12 +17,23 @@ use crate::messages::link::Link;
 use crate::messages::routes::Route;
 use crate::messages::routing_table::RoutingTable;
 
-/// Decides which other nodes get a message that is published on `thread`. Looks up the routes to other nodes once. Only
+/// Decides which other nodes get a message. Looks up the routes to other nodes once. Only
 /// returns the decision, and neither sends nor queues the message.
 pub(crate) fn plan(
     routing: &RoutingTable,
     cache: &mut MatchCache<Route>,
-    thread: u16,
+    request: &PlanRequest<'_>,
+) -> RemotePlan {
+    let mut plan = follow_routes(routing, cache, request);
+    if request.message.retain && request.group.is_none() {
+        queue_retained_without_routes(routing, request, &mut plan);
+    }
+    plan
+}
+
+fn follow_routes(
+    routing: &RoutingTable,
+    cache: &mut MatchCache<Route>,
     request: &PlanRequest<'_>,
 ) -> RemotePlan {
     let mut plan = RemotePlan::default();
@@ -33,7 +44,7 @@ pub(crate) fn plan(
         let qos = |subscribed| delivery_qos(subscribed, request.message.qos);
         store.clean = store.clean.max(qos(interest.clean));
         store.persistent = store.persistent.max(qos(interest.persistent));
-        store.action = choose_delivery_to_store(routing, store, link, thread, request);
+        store.action = choose_delivery_to_store(routing, store, link, request);
     };
     if request.group.is_none() {
         routing.hashed.lookup(request.topic, |store, interest| {
@@ -63,6 +74,39 @@ pub(crate) fn plan(
         add_store(route.store, &route.link, route.interest);
     }
     plan
+}
+
+/// Adds the nodes without known subscribers for which a retained message must be queued. Earlier messages in such a
+/// queue go to whoever subscribes by then, so the newest one must follow them.
+#[cold]
+fn queue_retained_without_routes(
+    routing: &RoutingTable,
+    request: &PlanRequest<'_>,
+    plan: &mut RemotePlan,
+) {
+    let message = request.message;
+    for link in routing.links.load().values().filter(|link| link.is_up()) {
+        let store_id = link.store.get();
+        let must_queue = match message.qos {
+            Qos::AtMostOnce => false,
+            Qos::AtLeastOnce => !link.is_responsive(),
+            Qos::ExactlyOnce => routing
+                .queued
+                .may_have_messages(store_id, message.publisher),
+        };
+        if !must_queue {
+            continue;
+        }
+        let store = find_or_add(&mut plan.stores, link.store, link);
+        if store.action == StoreAction::Drop {
+            store.node = link.node.0;
+            store.action = StoreAction::Queue(OfflineDestination {
+                store_id,
+                qos: message.qos,
+                recipients: Recipients::Unshared,
+            });
+        }
+    }
 }
 
 /// Returns the delivery to a store. `stores` stay sorted, so that a plan doesn't depend on the random order of routes.
@@ -97,17 +141,13 @@ fn choose_delivery_to_store(
     routing: &RoutingTable,
     store: &StoreDelivery,
     link: &Link,
-    thread: u16,
     request: &PlanRequest<'_>,
 ) -> StoreAction {
     let is_up = link.is_up();
     let queued = match request.message.qos {
         Qos::AtMostOnce => None,
-        Qos::AtLeastOnce if is_up && !link.must_queue_qos_1_messages(thread) => None,
-        Qos::AtLeastOnce => {
-            link.block_during_mode_change();
-            offline_destination(store, is_up)
-        }
+        Qos::AtLeastOnce if link.is_responsive() => None,
+        Qos::AtLeastOnce => offline_destination(store.store_id, store.persistent, is_up),
         // The message is queued with QoS 2 even if no subscriber has QoS 2. All QoS 2 messages of a publisher thus take
         // the same route, and none overtakes another when a subscriber changes its QoS.
         Qos::ExactlyOnce => {
@@ -134,22 +174,24 @@ fn choose_delivery_to_store(
     }
 }
 
-/// Returns the destination for queueing a message on this node because the subscribers' node is down
-/// or does not respond. Returns `None` if no subscriber needs the message later, for example because
-/// of QoS 0.
+/// Returns the destination of a QoS 1 message for a store whose node is down or behind. `persistent` is the highest QoS of
+/// the store's persistent subscribers. Returns `None` if no subscriber needs the message later.
 pub(crate) fn offline_destination(
-    store: &StoreDelivery,
+    store_id: u16,
+    persistent: Option<Qos>,
     is_up: bool,
 ) -> Option<OfflineDestination> {
-    // If the subscribers' node is down, its clean sessions have ended.
-    let (qos, recipients) = if is_up {
-        (store.clean.max(store.persistent), Recipients::Unshared)
+    // If the node is down, its clean sessions have ended, and its clients are offline.
+    let recipients = if is_up {
+        Recipients::Unshared
+    } else if persistent > Some(Qos::AtMostOnce) {
+        Recipients::Persistent
     } else {
-        (store.persistent, Recipients::Persistent)
+        return None;
     };
     Some(OfflineDestination {
-        store_id: store.store_id,
-        qos: qos.filter(|qos| *qos != Qos::AtMostOnce)?,
+        store_id,
+        qos: Qos::AtLeastOnce,
         recipients,
     })
 }

@@ -11,7 +11,7 @@ use dunlin_meta::wire::DecodeError;
 use dunlin_metrics::Counter;
 use dunlin_router::ports::{Commit, Forwarder as _, OfflineDestination, PendingAcks, ShareOutcome};
 use dunlin_router::{Dispatch, Recipients, Router};
-use dunlin_session::{Message, MessageParts};
+use dunlin_session::{Message, MessageNumber, MessageParts};
 
 use crate::frames::messages::{
     Envelope, MessageFrame, put_message, read_message, read_message_frame,
@@ -64,12 +64,13 @@ impl Rerouter {
     }
 
     fn reroute_each(&mut self, batch: &[u8]) -> Result<(), DecodeError> {
-        let MessageFrame::Batch(_, mut messages) = read_message_frame(batch)? else {
+        let MessageFrame::Batch(mut header, mut messages) = read_message_frame(batch)? else {
             return Ok(());
         };
         let now = self.dispatch.router().now().wall;
         while !messages.is_empty() {
             let (message, envelope) = read_message(&mut messages, now)?;
+            let number = header.take_number(message.qos, &envelope);
             if envelope.stamp.is_some() && envelope.shared.is_none() {
                 let envelope = Envelope {
                     recipients: Recipients::RetainedOnly,
@@ -88,7 +89,7 @@ impl Rerouter {
                         qos: Qos::AtLeastOnce,
                         recipients: self.recipients,
                     };
-                    self.queue(&message, destination);
+                    self.queue(&message, destination, number);
                 }
                 _ => {}
             }
@@ -115,8 +116,16 @@ impl Rerouter {
         }
     }
 
-    fn queue(&mut self, message: &MessageParts<'_>, destination: OfflineDestination) {
-        let message = Message::new(*message, &mut self.scratch);
+    fn queue(
+        &mut self,
+        message: &MessageParts<'_>,
+        destination: OfflineDestination,
+        number: Option<MessageNumber>,
+    ) {
+        let message = match number {
+            Some(number) => Message::with_number(*message, number),
+            None => Message::new(*message, &mut self.scratch),
+        };
         self.commit = self
             .commit
             .max(self.dispatch.queue_for_node(&message, destination));
@@ -132,7 +141,7 @@ impl Rerouter {
         match group.map(|group| self.forwarder.send_to_group(message, &group, 0)) {
             Some(ShareOutcome::Sent) => {}
             _ if self.send_to_local_member(message, subscription) => {}
-            Some(ShareOutcome::Queue(destination)) => self.queue(message, destination),
+            Some(ShareOutcome::Queue(destination)) => self.queue(message, destination, None),
             Some(ShareOutcome::NoMembers) | None => {
                 let counters = self.dispatch.counters();
                 counters.add(Counter::DroppedSessionEnded, 1);

@@ -6,6 +6,7 @@
 //! - Later messages of the publisher follow in the large lane, until the node has confirmed all of them.
 
 use std::collections::HashMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,9 +17,8 @@ use dunlin_session::{MessageParts, SessionId};
 
 use crate::frames::messages::BatchHeader;
 use crate::messages::lane::{
-    AckWaiters, AwaitedConfirmation, LinkMode, MAX_BATCH_BYTES, OutgoingBatchLane,
+    AckWaiters, AwaitedConfirmation, LaneMode, MAX_BATCH_BYTES, OutgoingBatchLane,
 };
-use crate::messages::ordered::OrderKey;
 use crate::messages::window::Window;
 
 /// Bit in the number of a lane for large messages. The other bits are the number of the small lane.
@@ -118,27 +118,29 @@ impl SplitLane {
         }
     }
 
-    /// Makes `acks` wait for the confirmation of the ordered messages with `key`, both small and large.
-    /// Call [`SplitLane::flush`] afterwards, which sends the requests for confirmation.
-    pub fn wait_for_ordered_messages(
+    /// Makes `acks` wait for the confirmation of the QoS 2 messages of `publisher`. Flush afterwards.
+    pub fn wait_for_qos_2_messages(
         &mut self,
-        key: OrderKey,
+        publisher: SessionId,
         acks: &mut Option<Arc<PendingAcks>>,
     ) {
-        self.small.wait_for_ordered_messages(key, acks);
-        self.large.wait_for_ordered_messages(key, acks);
+        self.small.wait_for_qos_2_messages(publisher, acks);
+        self.large.wait_for_qos_2_messages(publisher, acks);
     }
 
-    pub fn has_ordered_qos_1_messages(&self) -> bool {
-        self.small.has_ordered_qos_1_messages() || self.large.has_ordered_qos_1_messages()
+    /// Gives each of the two lanes a new sequence of numbers. Flush before.
+    pub fn start_numbering(&mut self, mut new_sequence: impl FnMut() -> NonZeroU64) {
+        self.small.start_numbering(new_sequence());
+        self.large.start_numbering(new_sequence());
     }
 
-    pub fn mode(&self) -> LinkMode {
+    pub fn mode(&self) -> LaneMode {
         self.small.mode
     }
 
-    pub fn set_mode(&mut self, mode: LinkMode) {
-        (self.small.mode, self.large.mode) = (mode, mode);
+    pub fn set_mode(&mut self, mode: LaneMode) {
+        self.small.mode = mode;
+        self.large.mode = mode;
     }
 
     /// Completes and sends the next batches of both lanes, see [`OutgoingBatchLane::flush`].

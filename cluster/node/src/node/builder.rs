@@ -144,6 +144,7 @@ impl NodeBuilder {
             // Each sending thread has its own sequence of batches to each node. One more sequence carries the messages
             // that this node passes on for other nodes, because the receiver confirms those differently.
             usize::from(self.threads) + 1,
+            self.process,
         );
         let sessions = StoredSessions::new(router.clone(), claims.clone(), directory.clone());
         let moves = Arc::new(SessionMoves::new(self.process));
@@ -366,6 +367,7 @@ pub(crate) mod tests {
                 receiver_epoch: Epoch(12),
                 thread: 2,
                 number: 1,
+                first_message: None,
             };
             let mut batch = Vec::new();
             header.put(&mut batch);

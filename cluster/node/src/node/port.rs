@@ -120,11 +120,7 @@ impl ports::Cluster for Node {
     fn message_queued(&self, destination: ports::OfflineDestination, publisher: SessionId) {
         let store = destination.store_id;
         self.claims.queued.message_queued(store, publisher);
-        // After a QoS 1 message is queued, the link to the store's node holds back newer messages to keep the order.
-        // Messages for shared subscriptions are exempt: they have no guaranteed order, and are sometimes queued
-        // although the node responds.
-        let is_shared = matches!(destination.recipients, Recipients::GroupMember(_));
-        if destination.qos == Qos::AtLeastOnce && !is_shared {
+        if destination.is_numbered() {
             self.routing.links.message_queued(store);
         }
     }

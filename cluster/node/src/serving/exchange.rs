@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use crate::messages::link::{Link, LinkMode};
+use crate::messages::link::{Link, Stage};
 use crate::node::Node;
 use crate::serving::queues::connect_servers;
 
@@ -78,9 +78,9 @@ async fn resume_direct_delivery(link: &Link, router: &Router) {
     // until the queue is empty, and so short a queue only delays them for a moment.
     let max_bytes = 2 * router.settings().windows.queue_bytes;
     let queue = || router.node_queue(link.store.get());
-    match link.mode() {
-        LinkMode::Direct => {}
-        LinkMode::Queued => {
+    match link.stage() {
+        Stage::Down | Stage::Silent | Stage::Direct => {}
+        Stage::Queued => {
             let is_short =
                 |queue: Arc<Session>| queue.is_connected() && queue.usage().total.bytes < max_bytes;
             if !link.is_unresponsive() && queue().is_none_or(is_short) {
@@ -91,7 +91,7 @@ async fn resume_direct_delivery(link: &Link, router: &Router) {
                 }
             }
         }
-        LinkMode::Draining => {
+        Stage::Draining => {
             let queued = link.queued_count();
             let is_drained = match queue() {
                 Some(queue) => queue.query_all_qos_1_messages_acknowledged().await,

@@ -48,3 +48,4 @@ pub const PAGE_DETAILS: u8 = 35;
 pub const GROUPS: u8 = 36;
 /// Position of a reader in one partition of a stream: its index, and then the fields of `POSITIONED`.
 pub const POSITIONED_IN_PARTITION: u8 = 37;
+pub const NUMBERS_RECEIVED: u8 = 38;

@@ -8,7 +8,9 @@ use dunlin_time::{ClockReading, WallTime};
 use super::kind;
 use super::number::{RecordError, RecordReader};
 use super::parts::*;
-use crate::{Change, DeliveryState, ProgressChange, RetainedChange, SessionRecord, StreamName};
+use crate::{
+    Change, DeliveryState, ProgressChange, ReceivedRange, RetainedChange, SessionRecord, StreamName,
+};
 
 impl<'a> Change<'a> {
     /// Reads the next change of a record. `scratch` is a buffer that callers can reuse.
@@ -40,6 +42,14 @@ impl<'a> Change<'a> {
                 system_ms: reader.number()?,
             })),
             kind::STREAM_NAMED => Ok(Change::StreamNamed(StreamName(reader.number()?))),
+            kind::NUMBERS_RECEIVED => Ok(Change::NumbersReceived {
+                sequence: std::num::NonZeroU64::new(reader.number()?)
+                    .ok_or(RecordError("invalid sequence"))?,
+                range: ReceivedRange {
+                    start: reader.number()?,
+                    end: reader.number()?,
+                },
+            }),
             kind::RETAINED_CLEARED => Ok(Change::RetainedCleared {
                 topic: reader.text()?.into(),
             }),

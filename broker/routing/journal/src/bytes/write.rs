@@ -61,6 +61,12 @@ impl Change<'_> {
                 out.push(kind::STREAM_NAMED);
                 put_number(out, name.0);
             }
+            Change::NumbersReceived { sequence, range } => {
+                out.push(kind::NUMBERS_RECEIVED);
+                put_number(out, sequence.get());
+                put_number(out, range.start);
+                put_number(out, range.end);
+            }
             change => change.write_session_change(out),
         }
     }

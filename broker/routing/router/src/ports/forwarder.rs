@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dunlin_session::{MessageParts, SessionId};
+use dunlin_session::{MessageNumber, MessageParts, SessionId};
 
 use super::acks::PendingAcks;
 use super::remote_plan::{OfflineDestination, PlanRequest, RemotePlan};
@@ -23,8 +23,8 @@ pub trait Forwarder: Send {
         plan: &RemotePlan,
     ) -> Forwarded;
 
-    /// Keeps the QoS 1 and 2 messages of a publisher in order. If a new message takes another way to a node than earlier,
-    /// unconfirmed ones, returns the confirmations that it must wait for. Returns `None` if it needn't wait.
+    /// Keeps the QoS 2 messages of a publisher in order. If a new one must be queued for a node that has not confirmed
+    /// earlier ones, returns the confirmations that it must wait for. Returns `None` if it needn't wait.
     fn wait_for_sent_messages(
         &mut self,
         message: &MessageParts<'_>,
@@ -90,7 +90,6 @@ pub struct Forwarded {
     /// Number of the destinations in `matched` that don't get the message, for example because too much is already
     /// queued for their node.
     pub full: usize,
-    /// Session stores whose node has become unreachable or slow since the plan was made. The message must be queued for
-    /// them on this node.
-    pub offline: Vec<OfflineDestination>,
+    /// Session stores for which the message must be queued on this node now, each with the message's number.
+    pub offline: Vec<(OfflineDestination, Option<MessageNumber>)>,
 }

@@ -85,6 +85,12 @@ impl RemotePlan {
             });
         stores.chain(groups)
     }
+
+    /// Returns the destinations for which the router queues the message before it is sent to other nodes.
+    pub(crate) fn unnumbered_destinations(&self) -> impl Iterator<Item = OfflineDestination> {
+        self.destinations_to_queue_for()
+            .filter(|destination| !destination.is_numbered())
+    }
 }
 
 /// Delivery of a message to the non-shared subscriptions of a session store on another node.
@@ -143,4 +149,12 @@ pub struct OfflineDestination {
     pub qos: Qos,
     /// Sessions that get the message in the other node's session store `store_id`.
     pub recipients: Recipients,
+}
+
+impl OfflineDestination {
+    /// Returns whether the message has QoS 1 and is for non-shared subscriptions. Such a message always passes the link
+    /// to its node, which gives it a number, and has the last word on whether it is sent or queued.
+    pub fn is_numbered(&self) -> bool {
+        self.qos == Qos::AtLeastOnce && self.recipients.group().is_none()
+    }
 }

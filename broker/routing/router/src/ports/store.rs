@@ -6,7 +6,7 @@ use std::task::Waker;
 
 use dunlin_journal::{
     Amount, Arrivals, Change, EncodedDeliveries, Excerpt, FilePin, Page, Progress, QueueEntry,
-    QueueSnapshot, QueuedDelivery, SessionRecord, StreamName,
+    QueueSnapshot, QueuedDelivery, ReceivedRange, SessionRecord, StreamName,
 };
 use dunlin_session::{Delivery, SessionId};
 use dunlin_time::ClockReading;
@@ -86,6 +86,11 @@ pub trait Store: Send + Sync + 'static {
     /// remember offsets of that stream, so a new stream with the name must not reuse them.
     fn knows_stream(&self, _name: StreamName) -> bool {
         false
+    }
+
+    /// Returns the messages of another node's sequence that earlier processes have recorded in this store.
+    fn received_before_start(&self, _sequence: u64) -> ReceivedRange {
+        ReceivedRange::default()
     }
 
     /// Returns the messages from before a long downtime, if one has preceded this process.

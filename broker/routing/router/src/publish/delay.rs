@@ -66,7 +66,7 @@ impl FanOut {
         if plan.must_wait_for_busy_store(&router.store, origin) {
             return Some(NotAdmitted::Wait(Obstacle::Store));
         }
-        if plan.message.qos != Qos::AtMostOnce
+        if plan.message.qos == Qos::ExactlyOnce
             && level.is_some()
             && let (Some(remote), Some(forwarder)) = (&plan.remote, &mut self.forwarder)
             && let Some(acks) = forwarder.wait_for_sent_messages(plan.message, remote)

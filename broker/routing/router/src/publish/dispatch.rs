@@ -1,5 +1,7 @@
 //! Publishing of messages. Each thread has its own [`Dispatch`] for this.
 
+mod numbered;
+
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -22,6 +24,7 @@ use crate::ports::{Commit, OfflineDestination, PendingAcks};
 use crate::publication::{Origin, Publication, Published, Sender};
 use crate::publish::keyless::prefer_local_partition;
 use crate::queues::overflow::QueueFillLevel;
+use crate::received::Sequence;
 use crate::retained::scan::{ScanOutcome, ScanTurn};
 use crate::retained::values::is_local_sys_message;
 use crate::router::Router;
@@ -36,6 +39,8 @@ pub struct Dispatch {
     scratch: Vec<u8>,
     fan_out: FanOut,
     acceptor: ProvenanceGenerator,
+    /// Sequence of the last numbered message from another node.
+    last_sequence: Option<Arc<Sequence>>,
 }
 
 /// Capacity above which the buffer for encoding messages is freed after use.
@@ -79,6 +84,7 @@ impl Dispatch {
             router: router.clone(),
             cache: MatchCache::with_list_limit(CacheLimits::default(), list_limit),
             scratch: Vec::new(),
+            last_sequence: None,
         }
     }
 
@@ -163,12 +169,22 @@ impl Dispatch {
         publication: &Publication<'_>,
         sender: &Sender<'_>,
     ) -> Result<Published, Delayed> {
+        if let Some((number, origin)) = publication.origin.split_number() {
+            let publication = Publication {
+                origin,
+                ..*publication
+            };
+            return self.publish_once(number, publication.topic.as_str(), |dispatch| {
+                dispatch.publish_from_sender(&publication, sender)
+            });
+        }
         let Dispatch {
             router,
             cache,
             scratch,
             fan_out,
             acceptor,
+            ..
         } = self;
         let mut parts = publication.parts();
         if !publication.origin.is_from_other_node() {
@@ -276,6 +292,7 @@ impl Dispatch {
             scratch,
             fan_out,
             acceptor,
+            ..
         } = self;
         let Publication { topic, origin, .. } = first;
         let first = first.parts();
@@ -382,7 +399,7 @@ impl Dispatch {
     pub fn queue_for_node(&mut self, message: &Message, offline: OfflineDestination) -> Commit {
         let mut published = Published::default();
         self.fan_out
-            .queue_for_failed_nodes(&self.router, message, &[offline], &mut published);
+            .queue_and_record_for_node(&self.router, message, offline, &mut published);
         // The message is moved from the mailbox into the queue now, because newer messages from other threads could
         // otherwise overtake it.
         self.router
@@ -440,6 +457,26 @@ impl Dispatch {
         origin: Origin,
         check_admission: impl FnOnce(&mut FanOut, &Router, &Plan<'_>) -> Option<NotAdmitted>,
     ) -> Result<Published, Obstacle> {
+        match origin.split_number() {
+            Some((number, origin)) => self.publish_once(number, message.topic(), |dispatch| {
+                dispatch.plan_and_execute(message, origin, check_admission)
+            }),
+            None => self.plan_and_execute(message, origin, check_admission),
+        }
+    }
+
+    fn plan_and_execute(
+        &mut self,
+        message: &Message,
+        origin: Origin,
+        check_admission: impl FnOnce(&mut FanOut, &Router, &Plan<'_>) -> Option<NotAdmitted>,
+    ) -> Result<Published, Obstacle> {
+        if let Origin::Node { .. } = origin {
+            let router = &self.router;
+            router
+                .queues
+                .flush_mailboxes_from_thread(router.settings().workers);
+        }
         let Ok(topic) = TopicName::new_bounded(message.topic(), usize::MAX) else {
             return Ok(Published::default());
         };

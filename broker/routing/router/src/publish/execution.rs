@@ -59,7 +59,7 @@ impl FanOut {
             self.start_large_fan_out(router, message, &plan, change, origin, &mut published);
         } else {
             if let Some(remote) = &plan.remote {
-                let destinations = remote.destinations_to_queue_for();
+                let destinations = remote.unnumbered_destinations();
                 let is_from_node = plan.is_from_node;
                 self.queue_for_nodes(router, message, destinations, is_from_node, &mut published);
             }
@@ -196,10 +196,14 @@ impl FanOut {
         let forwarded = forwarder.send(plan.message, retained.map(Message::stamp), remote);
         published.matched += forwarded.matched;
         published.full += forwarded.full;
-        if !forwarded.offline.is_empty() {
-            let copy = || Message::new(*plan.message, &mut Vec::new());
-            let message = message.cloned().unwrap_or_else(copy);
-            self.queue_for_failed_nodes(router, &message, &forwarded.offline, published);
+        for (destination, number) in forwarded.offline {
+            let copy = match (number, message) {
+                (Some(number), _) => Message::with_number(*plan.message, number),
+                (None, Some(message)) => message.clone(),
+                (None, None) => Message::new(*plan.message, &mut Vec::new()),
+            };
+            self.record_arrival(&copy);
+            self.queue_and_record_for_node(router, &copy, destination, published);
         }
     }
 

@@ -2,10 +2,11 @@
 //! store.
 
 use std::borrow::Cow;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use dunlin_codec::Qos;
-use dunlin_journal::{Change, QueuedDelivery, RetainedChange};
+use dunlin_journal::{Change, QueuedDelivery, ReceivedRange, RetainedChange};
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Arrival, Delivery, Message, SessionId};
 
@@ -43,6 +44,9 @@ pub(crate) struct FanOut {
     pub(super) for_remote_members: Vec<(Arc<Group>, Message)>,
     /// Buffer for the messages of a burst above QoS 0. Empty between bursts.
     pub(super) burst_messages: Vec<Message>,
+    /// Sequence and range that are recorded together with the stored deliveries of the current message, if another node
+    /// has numbered it.
+    pub(super) received: Option<(NonZeroU64, ReceivedRange)>,
     /// Count of QoS 0 messages, modulo [`LATENCY_SAMPLE_INTERVAL`]. A message's latency is measured when the count is
     /// 1.
     unsampled: u8,
@@ -69,6 +73,7 @@ impl FanOut {
             reassigned: Vec::new(),
             for_remote_members: Vec::new(),
             burst_messages: Vec::new(),
+            received: None,
             unsampled: 0,
         }
     }
@@ -175,15 +180,15 @@ impl FanOut {
         }
     }
 
-    /// Queues a message on this node for other nodes that didn't accept it, and records this in the store.
-    pub fn queue_for_failed_nodes(
+    /// Queues a message on this node for sessions on another node, and records this in the store.
+    pub fn queue_and_record_for_node(
         &mut self,
         router: &Router,
         message: &Message,
-        offline: &[OfflineDestination],
+        destination: OfflineDestination,
         published: &mut Published,
     ) {
-        let destinations = offline.iter().copied();
+        let destinations = std::iter::once(destination);
         self.queue_for_nodes(router, message, destinations, self.is_for_peers, published);
         let retained = RetainedChange::Untouched;
         let origin = Origin::Untracked;
@@ -207,7 +212,13 @@ impl FanOut {
         } else {
             RetainedChange::Untouched
         };
-        let origin_change = origin.store_change(message.publisher(), published.reason());
+        let origin_change = match self.received {
+            Some((sequence, range)) if origin.is_from_other_node() => {
+                let is_stored = !self.outbox.stored.is_empty();
+                is_stored.then_some(Change::NumbersReceived { sequence, range })
+            }
+            _ => origin.store_change(message.publisher(), published.reason()),
+        };
         let queued = &*self.outbox.stored;
         let change = match (retained, queued) {
             (RetainedChange::Untouched, []) => None,

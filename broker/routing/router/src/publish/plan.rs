@@ -258,7 +258,7 @@ impl<'m> Plan<'m> {
         let mut remote = self.remote.iter();
         !self.matches.is_empty()
             || self.retained.changes_retained_message()
-            || remote.any(|remote| remote.destinations_to_queue_for().next().is_some())
+            || remote.any(|remote| remote.unnumbered_destinations().next().is_some())
     }
 
     /// Returns whether [`Plan::for_each_local`] has at most one delivery for each session and Subscription Identifier.
@@ -364,19 +364,7 @@ impl<'m> Plan<'m> {
             Recipients::Persistent => session.is_stored(),
             Recipients::Shared | Recipients::RetainedOnly | Recipients::GroupMember(_) => false,
         };
-        if !is_included {
-            return None;
-        }
-        // A QoS 1 message that another node had queued may be a duplicate. Subscribers with QoS 0 must not get a
-        // message twice, so they don't get such a message at all.
-        let was_queued = matches!(
-            self.recipients,
-            Recipients::Persistent | Recipients::Unshared
-        );
-        let may_be_duplicate = was_queued && self.message.qos == Qos::AtLeastOnce;
-        let options =
-            options().filter(|options| !may_be_duplicate || options.qos != Qos::AtMostOnce);
-        Some(LocalDelivery::Session(session, options))
+        is_included.then(|| LocalDelivery::Session(session, options()))
     }
 
     /// Returns the delivery to a partition, or `None` if the message belongs to another one.

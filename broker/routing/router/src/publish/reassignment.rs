@@ -219,7 +219,7 @@ impl FanOut {
                 ShareOutcome::Sent => {}
                 ShareOutcome::Queue(offline) => {
                     let mut published = Published::default();
-                    self.queue_for_failed_nodes(router, &message, &[offline], &mut published);
+                    self.queue_and_record_for_node(router, &message, offline, &mut published);
                 }
                 ShareOutcome::NoMembers => {
                     self.outbox.counters.add(Counter::DroppedSessionEnded, 1);

@@ -57,7 +57,7 @@ impl FanOut {
         let queued = plan
             .remote
             .iter()
-            .flat_map(|remote| remote.destinations_to_queue_for());
+            .flat_map(|remote| remote.unnumbered_destinations());
         let mut stored = Vec::new();
         let mut reserved = Vec::new();
         let mut node_queues = Vec::new();

@@ -4,7 +4,7 @@
 use dunlin_meta::MemberStatus;
 
 use super::Metadata;
-use crate::messages::link::LinkMode;
+use crate::messages::link::Stage;
 use crate::metadata::handle::MetadataEvent;
 
 impl Metadata {
@@ -44,7 +44,7 @@ impl Metadata {
                 .state()
                 .members()
                 .all(|other| other.status == MemberStatus::Ready)
-            && links.values().all(|link| link.mode() == LinkMode::Direct)
+            && links.values().all(|link| link.stage() == Stage::Direct)
             && self.slow_disks.stalled().is_empty()
             && member.awaited_replicas().is_empty();
         if !is_settled {

@@ -81,7 +81,14 @@ fn bootstrap_with(
     let effects = Effects {
         moves: Arc::new(crate::SessionMoves::new(0)),
         me: id(1),
-        peers: Peers::new(id(1), router.clone(), routing.clone(), transport.clone(), 1),
+        peers: Peers::new(
+            id(1),
+            router.clone(),
+            routing.clone(),
+            transport.clone(),
+            1,
+            1,
+        ),
         sessions: StoredSessions::new(router.clone(), claims.clone(), directory.clone()),
         directory,
         claims,

@@ -8,6 +8,8 @@ fn link(transport: &Arc<MockTransport>) -> Link {
     let store = StoreId::new(2).expect("not 0");
     let link = Link::new(node, store, transport.clone(), 3);
     link.set_up(Epoch(1), 1);
+    link.start_draining();
+    link.finish_draining(0);
     link
 }
 
@@ -17,11 +19,11 @@ fn send(link: &Link, acks: Option<&Arc<PendingAcks>>, bytes: usize) -> bool {
         epoch: Epoch(1),
         ..BatchHeader::default()
     };
-    let taken = link.add(header, DeliveryClass::Queued, None, acks, |out| {
+    let taken = link.add(header, DeliveryClass::Shared, None, acks, |out| {
         out.resize(out.len() + bytes, 0);
     });
     link.flush(0);
-    taken
+    taken.is_ok()
 }
 
 #[test]
@@ -68,6 +70,7 @@ fn a_batch_that_was_never_sent_cannot_be_confirmed() {
     assert!(acks.is_complete());
 }
 
+const NUMBERED: DeliveryClass = DeliveryClass::Numbered { is_retained: false };
 const LARGE_BYTES: usize = 50 << 20;
 /// Lanes of the first worker for QoS 1 and QoS 0.
 const QOS_1: u16 = 2;
@@ -80,13 +83,13 @@ fn publish(link: &Link, publisher: u64, acks: Option<&Arc<PendingAcks>>, payload
         thread: FIRST_WORKER_THREAD,
         ..BatchHeader::default()
     };
-    let class = acks.map_or(DeliveryClass::AtMostOnce, |_| DeliveryClass::Queued);
+    let class = acks.map_or(DeliveryClass::AtMostOnce, |_| NUMBERED);
     let key = LaneKey {
         publisher: SessionId::from_u64(publisher),
         payload_bytes,
     };
     let put = |out: &mut Vec<u8>| out.extend_from_slice(&vec![0; payload_bytes]);
-    assert!(link.add(header, class, Some(key), acks, put));
+    assert_eq!(link.add(header, class, Some(key), acks, put), Ok(()));
     link.flush(FIRST_WORKER_THREAD);
 }
 
@@ -146,7 +149,7 @@ fn messages_around_a_large_one_are_queued_in_order() {
         publish(&link, 1, Some(&acks), (megabytes << 20) + 1);
     }
     let mut queued = Vec::new();
-    link.start_queueing(|batch| queued.push(batch.len() >> 20));
+    link.set_silent(|batch| queued.push(batch.len() >> 20));
     assert_eq!(queued, [0, 2, 1]);
 }
 
@@ -192,7 +195,8 @@ fn a_reconnecting_client_only_waits_for_its_own_large_messages() {
 /// Returns a link that holds back QoS 1 messages until its node has received those in its queue.
 fn draining_link(transport: &Arc<MockTransport>) -> Link {
     let link = link(transport);
-    link.start_queueing(|_| ());
+    link.set_silent(|_| ());
+    link.confirmed(Epoch(1), QOS_0, 0);
     link.start_draining();
     link
 }
@@ -205,7 +209,7 @@ fn a_message_that_is_queued_late_is_not_overtaken() {
         let checked = link.queued_count();
         if is_queued_after_draining {
             link.finish_draining(checked);
-            assert_eq!(link.mode(), LinkMode::Direct);
+            assert_eq!(link.stage(), Stage::Direct);
         }
         link.message_queued();
         publish(&link, 1, Some(&Arc::default()), 10);
@@ -220,10 +224,52 @@ fn a_message_that_is_queued_late_is_not_overtaken() {
 fn an_outdated_check_of_the_queue_does_not_end_queueing() {
     let link = draining_link(&Arc::default());
     let checked = link.queued_count();
-    link.start_queueing(|_| ());
+    link.set_silent(|_| ());
     link.finish_draining(checked);
-    assert!(link.must_queue_qos_1_messages(FIRST_WORKER_THREAD));
+    assert_eq!(link.stage(), Stage::Silent);
     link.set_down(|_| ());
     link.start_draining();
-    assert!(link.must_queue_qos_1_messages(FIRST_WORKER_THREAD));
+    assert_eq!(link.stage(), Stage::Down);
+}
+
+#[test]
+fn a_sequence_continues_through_the_queue_and_back() {
+    let transport = Arc::new(MockTransport::default());
+    let link = link(&transport);
+    let acks = Arc::default();
+    let first_position = |frame: &[u8]| match read_message_frame(frame) {
+        Ok(MessageFrame::Batch(header, _)) => header.first_message.map(|number| number.position),
+        _ => panic!("not a batch"),
+    };
+    let add = || {
+        let header = BatchHeader {
+            thread: FIRST_WORKER_THREAD,
+            ..BatchHeader::default()
+        };
+        link.add(header, NUMBERED, None, Some(&acks), |out| out.push(0))
+    };
+    // The first message precedes the cluster version that has numbers.
+    assert_eq!(add(), Ok(()));
+    link.start_numbering(|| NonZeroU64::MIN);
+    assert_eq!([add(), add()], [Ok(()); 2]);
+    link.flush(FIRST_WORKER_THREAD);
+    assert_eq!(add(), Ok(()));
+
+    let mut moved = Vec::new();
+    link.set_silent(|batch| moved.push(first_position(batch)));
+    assert_eq!(moved, [None, Some(0), Some(2)]);
+    let queued = add().expect_err("the link queues").number;
+    assert_eq!(queued.map(|number| number.position), Some(3));
+
+    transport.take();
+    link.confirmed(Epoch(0), QOS_1, 1);
+    link.start_draining();
+    assert_eq!(add(), Ok(()));
+    link.flush(FIRST_WORKER_THREAD);
+    link.finish_draining(0);
+    let sent = transport.take().into_iter();
+    assert_eq!(
+        Vec::from_iter(sent.map(|(_, frame)| first_position(&frame))),
+        [Some(4)]
+    );
 }

@@ -1,8 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-use std::sync::{Arc, mpsc};
-use std::thread;
-use std::time::Duration;
+use std::sync::Arc;
 
 use dunlin_meta::{Epoch, Interest, NodeId, StoreId};
 use dunlin_router::group_identifier;
@@ -57,12 +55,7 @@ impl Routes {
         let store = StoreId::new(number.into()).unwrap();
         let transport = Arc::<MockTransport>::default();
         let link = Arc::new(Link::new(node(number), store, transport, 2));
-        if state != Down {
-            link.set_up(Epoch(1), 1);
-        }
-        if state == Slow {
-            link.start_queueing(|_| ());
-        }
+        enter(&link, state);
         let [clean, persistent] = qos;
         let interest = Interest { clean, persistent };
         self.0.links.insert(link.clone());
@@ -99,7 +92,17 @@ impl Routes {
             local_members: &|_| local,
             is_preview: false,
         };
-        plan(&self.0, &mut cache, THREAD, &request)
+        plan(&self.0, &mut cache, &request)
+    }
+}
+
+fn enter(link: &Link, state: NodeState) {
+    if state != Down {
+        link.set_up(Epoch(1), 1);
+    }
+    if state == Up {
+        link.start_draining();
+        link.finish_draining(0);
     }
 }
 
@@ -141,7 +144,7 @@ fn a_message_is_sent_queued_or_dropped_depending_on_node_and_qos() {
         (One, clean, [Send, unshared(One), Drop]),
         (One, lasting, [Send, unshared(One), persistent(One)]),
         (One, both, [Send, unshared(One), persistent(One)]),
-        (One, [None, Some(0)], [Send, Send, Drop]),
+        (One, [None, Some(0)], [Send, unshared(One), Drop]),
         (Two, clean, [Send, Send, Drop]),
         (Two, lasting, [unshared(Two); 3]),
         (Two, both, [unshared(Two); 3]),
@@ -370,27 +373,24 @@ fn a_message_is_queued_for_a_member_that_only_one_node_cannot_reach() {
 }
 
 #[test]
-fn a_retained_message_is_sent_to_subscribers_that_the_queue_does_not_serve() {
+fn a_retained_value_travels_alone_while_its_delivery_is_queued() {
     for (state, filter, qos, expected) in [
         // A route may be on its way.
         (Up, "other", 1, Recipients::All),
-        (Slow, "other", 1, Recipients::All),
-        (Slow, "t", 0, Recipients::All),
-        // The subscribers get it from the queue.
+        (Slow, "other", 1, Recipients::RetainedOnly),
+        (Slow, "t", 0, Recipients::RetainedOnly),
         (Slow, "t", 1, Recipients::RetainedOnly),
     ] {
         let (routes, transport) = (Routes::new(), Arc::<MockTransport>::default());
         let store = routes.subscribe(2, state, filter, [Some(qos), None]).store;
         let link = Arc::new(Link::new(node(2), store, transport.clone(), 2));
-        link.set_up(Epoch(1), 1);
-        if state == Slow {
-            link.start_queueing(|_| ());
-        }
+        enter(&link, state);
         routes.0.links.insert(link);
         let plan = routes.plan(Qos::AtLeastOnce, false, LocalMembers::None);
         let mut forwarder = Forwarder::new(routes.0, THREAD);
         let forwarded = forwarder.send(&message(Qos::AtLeastOnce), Some(1), &plan);
         assert_eq!(forwarded.full, 0);
+        assert_eq!(forwarded.offline.len(), usize::from(state == Slow));
         forwarder.flush();
 
         let [(_, frame)] = &transport.take()[..] else {
@@ -405,92 +405,73 @@ fn a_retained_message_is_sent_to_subscribers_that_the_queue_does_not_serve() {
 }
 
 #[test]
-fn a_queued_message_waits_for_a_retained_one_that_was_sent_before_the_route_arrived() {
-    let routes = Routes::new();
-    let link = routes.subscribe(2, Slow, "other", [Some(1), None]);
-    let plan = || routes.plan(Qos::AtLeastOnce, false, LocalMembers::None);
-    let mut forwarder = Forwarder::new(routes.0.clone(), THREAD);
-    let message = message(Qos::AtLeastOnce);
-    forwarder.send(&message, Some(1), &plan());
-    let mut wait = |publisher| {
-        forwarder.wait_for_sent_messages(
-            &MessageParts {
-                publisher,
-                ..message
-            },
-            &plan(),
-        )
-    };
-    assert!(wait(message.publisher).is_none());
-    let interest = Interest {
-        clean: Some(1),
-        persistent: None,
-    };
-    let before = Interest::default();
-    routes.0.hashed.update(link.store, "t", before, interest);
-    assert!(wait(SessionId::new(1, 7)).is_none());
-    let acks = wait(message.publisher).unwrap();
-    assert!(!acks.is_complete());
-    link.confirmed(Epoch(0), 2 * THREAD + 1, 1);
-    assert!(acks.is_complete() && wait(message.publisher).is_none());
-}
-
-#[test]
-fn an_unconfirmed_retained_message_only_holds_up_those_that_could_overtake_it() {
-    let routes = Routes::new();
-    let link = routes.subscribe(2, Slow, "t", [Some(1), None]);
-    let mut forwarder = Forwarder::new(routes.0.clone(), THREAD);
-    let queued = message(Qos::AtLeastOnce);
-    let topic = "other";
-    let retained = MessageParts { topic, ..queued };
-    forwarder.send(&retained, Some(1), &RemotePlan::default());
-    let plan = routes.plan(Qos::AtLeastOnce, false, LocalMembers::None);
-    assert!(forwarder.wait_for_sent_messages(&queued, &plan).is_none());
-    let mut wait = || forwarder.wait_for_sent_messages(&retained, &RemotePlan::default());
-    assert!(wait().is_none());
-
-    link.start_draining();
-    link.finish_draining(link.queued_count());
-    // A later batch of the lane isn't waited for.
-    link.flush(THREAD);
-    Forwarder::new(routes.0.clone(), THREAD).replace_retained(&queued, 2);
-    let acks = wait().unwrap();
-    assert!(!acks.is_complete());
-    link.confirmed(Epoch(0), 2 * THREAD + 1, 1);
-    assert!(acks.is_complete() && wait().is_none());
-}
-
-#[test]
-fn new_messages_for_a_node_that_goes_down_are_queued_after_unconfirmed_ones() {
-    for is_planned_before in [false, true] {
+fn a_retained_message_follows_queued_ones_even_without_a_subscriber() {
+    for (state, qos, has_earlier, is_queued) in [
+        (Up, Qos::AtLeastOnce, true, false),
+        (Slow, Qos::AtLeastOnce, false, true),
+        (Down, Qos::AtLeastOnce, true, false),
+        (Slow, Qos::ExactlyOnce, false, false),
+        (Up, Qos::ExactlyOnce, true, true),
+        (Slow, Qos::AtMostOnce, true, false),
+    ] {
         let routes = Routes::new();
-        let link = routes.subscribe(2, Up, "t", [None, Some(1)]);
-        let plan = || routes.plan(Qos::AtLeastOnce, false, LocalMembers::None);
-        let send = |thread, plan: &RemotePlan| {
-            let mut forwarder = Forwarder::new(routes.0.clone(), thread);
-            let forwarded = forwarder.send(&message(Qos::AtLeastOnce), None, plan);
-            plan.destinations_to_queue_for().count() + forwarded.offline.len()
+        routes.subscribe(2, state, "other", [None, Some(2)]);
+        if has_earlier {
+            routes.0.queued.message_queued(2, SessionId::SERVER);
+        }
+        let request = PlanRequest {
+            strategy: ShareStrategy::Local,
+            topic: TopicName::new("t").unwrap(),
+            message: &MessageParts {
+                retain: true,
+                ..message(qos)
+            },
+            is_recorded: true,
+            must_stay_stored: false,
+            group: None,
+            local_members: &|_| LocalMembers::None,
+            is_preview: false,
         };
-        let earlier = plan();
-        // The batch of the first thread is moved first, so the lane of the publisher is still unlocked then.
-        assert_eq!([0, THREAD].map(|thread| send(thread, &earlier)), [0, 0]);
-        let (start, started) = mpsc::channel();
-        let (queue, queued) = mpsc::channel();
-        let (plan, send) = (&plan, &send);
-        thread::scope(|scope| {
-            scope.spawn(move || {
-                started.recv().unwrap();
-                let plan = if is_planned_before { earlier } else { plan() };
-                queue.send(send(THREAD, &plan)).unwrap();
-            });
-            link.set_down(|_| {
-                let _ = start.send(());
-                let overtaken = queued.recv_timeout(Duration::from_millis(100));
-                assert!(overtaken.is_err(), "planned before: {is_planned_before}");
-            });
-        });
-        assert_eq!(queued.recv(), Ok(1));
+        let planned = plan(
+            &routes.0,
+            &mut MatchCache::new(CacheLimits::default()),
+            &request,
+        );
+        let expected = is_queued.then_some(queue(qos, Recipients::Unshared));
+        assert!(
+            planned.destinations_to_queue_for().eq(expected),
+            "{state:?}, {qos:?}"
+        );
     }
+}
+
+#[test]
+fn a_message_for_a_node_that_is_going_down_moves_to_the_queue_with_the_unconfirmed_ones() {
+    let routes = Routes::new();
+    let link = routes.subscribe(2, Up, "t", [None, Some(1)]);
+    let send = |thread| {
+        let plan = routes.plan(Qos::AtLeastOnce, false, LocalMembers::None);
+        let mut forwarder = Forwarder::new(routes.0.clone(), thread);
+        forwarder
+            .send(&message(Qos::AtLeastOnce), None, &plan)
+            .offline
+            .len()
+    };
+    assert_eq!([0, THREAD].map(send), [0, 0]);
+    let mut moved = Vec::new();
+    link.set_down(|batch| {
+        // The lane of thread 0 is moved first, so the other one is still open.
+        if moved.is_empty() {
+            assert_eq!(send(THREAD), 0);
+        }
+        let MessageFrame::Batch(_, mut messages) = read_message_frame(batch).unwrap() else {
+            panic!("the frame is a batch");
+        };
+        let messages = std::iter::from_fn(|| read_message(&mut messages, Default::default()).ok());
+        moved.push(messages.count());
+    });
+    assert_eq!(moved, [1, 2]);
+    assert_eq!(send(THREAD), 1);
 }
 
 #[test]
@@ -638,7 +619,7 @@ fn a_draining_link_holds_one_window_until_it_queues_again() {
         ..message(Qos::AtLeastOnce)
     };
     let wait = flood(&routes, &mut forwarder, &flooding);
-    link.start_queueing(|_| ());
+    link.set_silent(|_| ());
     assert!(wait.is_complete() && !link.needs_credit());
 }
 
@@ -648,7 +629,7 @@ fn a_node_is_silent_from_the_start_of_queueing_until_it_confirms() {
     let link = routes.subscribe(2, Up, "t", [Some(1), None]);
     let forwarder = Forwarder::new(routes.0.clone(), THREAD);
     let store = link.store.get();
-    link.start_queueing(|_| ());
+    link.set_silent(|_| ());
     assert!(forwarder.is_silent(store) && !forwarder.is_silent(store + 1));
     link.confirmed(Epoch(0), 2 * THREAD + 1, 1);
     assert!(!forwarder.is_silent(store));

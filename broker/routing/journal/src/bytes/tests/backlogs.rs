@@ -123,6 +123,13 @@ pub(super) fn changes_of_progress() -> Vec<(Change<'static>, &'static str)> {
         .map(|(change, hex)| (Change::Progressed { session, change }, hex))
         .into_iter()
         .chain([(Change::StreamNamed(crate::StreamName(300)), "22 ac02")])
+        .chain([(
+            Change::NumbersReceived {
+                sequence: std::num::NonZeroU64::MIN,
+                range: crate::ReceivedRange { start: 2, end: 300 },
+            },
+            "26 01 02 ac02",
+        )])
         .collect()
 }
 

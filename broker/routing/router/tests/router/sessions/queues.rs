@@ -177,6 +177,7 @@ async fn another_node_gets_success_if_a_queue_is_full() {
         origin: Origin::Node {
             packet_id: None,
             recipients: Recipients::Unshared,
+            number: None,
         },
         ..publication("t", b"2")
     };

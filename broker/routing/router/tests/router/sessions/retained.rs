@@ -160,6 +160,7 @@ async fn mqtt_3_3_1_13_a_message_that_is_not_retained_keeps_its_flag() {
         recipients: Recipients::All,
         is_retained: false,
         stored_in: None,
+        number: None,
     };
     let mut dispatch = broker.dispatch.borrow_mut();
     for origin in [Origin::Untracked, from_node] {

@@ -202,6 +202,7 @@ async fn another_node_chooses_the_recipients_of_its_messages() {
             Origin::Node {
                 packet_id: None,
                 recipients,
+                number: None,
             },
         )
     };
@@ -229,6 +230,7 @@ async fn another_node_chooses_the_recipients_of_its_messages() {
                 recipients,
                 is_retained: true,
                 stored_in: None,
+                number: None,
             },
         )
     };
@@ -261,6 +263,7 @@ async fn direct_and_queued_messages_of_another_node_keep_their_order() {
         origin: Origin::Node {
             packet_id: None,
             recipients: Recipients::Unshared,
+            number: None,
         },
         ..publication("t", b"2")
     };

@@ -1,0 +1,59 @@
+//! Publishing of a numbered message from another node, which may send it more than once. See decision 071.
+
+use dunlin_journal::{Change, ReceivedRange};
+use dunlin_session::MessageNumber;
+
+use super::Dispatch;
+use crate::publication::Published;
+
+impl Dispatch {
+    /// Calls `publish` for a message with this number and topic, unless the message has arrived before.
+    pub(super) fn publish_once<E>(
+        &mut self,
+        number: MessageNumber,
+        topic: &str,
+        publish: impl FnOnce(&mut Self) -> Result<Published, E>,
+    ) -> Result<Published, E> {
+        let router = &self.router;
+        let last = self.last_sequence.take();
+        let last = last.filter(|sequence| sequence.id == number.sequence);
+        let sequence = last.unwrap_or_else(|| router.sequences.get(number.sequence, &router.store));
+        let mut progress = sequence.progress.lock();
+        let own = ReceivedRange::of(number.position);
+        let change = |range| Change::NumbersReceived {
+            sequence: number.sequence,
+            range,
+        };
+        // The sender deletes an acknowledged message. If its first arrival may still be on the way to very many queues,
+        // it is therefore published again.
+        let result = if progress.published.contains(number.position)
+            && !router.large_fan_outs.has_topic(topic)
+        {
+            // The commit of a new record covers the first arrival, also on the replicas.
+            let store = &router.store;
+            let commit = store.record_if(store.is_durable(), change(own));
+            Ok(Published::repeated(commit))
+        } else {
+            let recorded = progress.recorded.with(own);
+            self.fan_out.received = Some((number.sequence, recorded));
+            let result = publish(self);
+            self.fan_out.received = None;
+            if let Ok(published) = &result
+                && !published.is_refused
+            {
+                progress.published = progress.published.with(own);
+                if published.is_complete() {
+                    progress.recorded = recorded;
+                }
+            }
+            result
+        };
+        debug_assert!(
+            progress.recorded.end <= progress.published.end,
+            "only published messages are recorded"
+        );
+        drop(progress);
+        self.last_sequence = Some(sequence);
+        result
+    }
+}
