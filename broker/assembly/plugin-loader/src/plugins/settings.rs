@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use dunlin_config::schema::text_file::read_secret_file;
-use dunlin_config::{FreeformTable, PluginLimits};
+use dunlin_config::{ByteSize, FreeformTable};
 use dunlin_plugins::{
     Grants, KeySetSettings, KeySource, LimitSettings, OnFailure, PluginSettings, TlsFiles,
 };
@@ -37,7 +37,7 @@ pub fn plugin_settings(
             .map(key_set)
             .collect::<Result<_, _>>()?,
         limits: LimitSettings {
-            memory_bytes: configured_memory(limits),
+            memory_bytes: limits.memory.map(memory_bytes),
             deadline: *limits.deadline,
             instances: limits.instances.map(|instances| instances as usize),
             ..LimitSettings::default()
@@ -53,14 +53,8 @@ pub fn plugin_settings(
     })
 }
 
-/// Returns `None` for the default limit, which the plugin's manifest may raise.
-fn configured_memory(limits: &PluginLimits) -> Option<usize> {
-    let bytes = limits.memory.0;
-    if bytes == PluginLimits::default().memory.0 {
-        None
-    } else {
-        Some(usize::try_from(bytes).unwrap_or(usize::MAX))
-    }
+fn memory_bytes(size: ByteSize) -> usize {
+    usize::try_from(size.0).unwrap_or(usize::MAX)
 }
 
 /// Converts the configuration of a connector into [`PluginSettings`].
@@ -83,7 +77,7 @@ pub fn connector_settings(
         },
         tls: tls_files(&wanted.tls),
         limits: LimitSettings {
-            memory_bytes: Some(usize::try_from(wanted.limits.memory.0).unwrap_or(usize::MAX)),
+            memory_bytes: Some(memory_bytes(wanted.limits.memory)),
             deadline: Some(wanted.limits.deadline),
             ..LimitSettings::default()
         },
@@ -152,12 +146,12 @@ fn key_set(wanted: &dunlin_config::KeySetConfig) -> Result<KeySetSettings, Plugi
 mod tests {
     use std::time::Duration;
 
-    use dunlin_config::ByteSize;
     use dunlin_config::reference::rows;
     use dunlin_config::schema::scalar::Scalar;
+    use dunlin_config::{ByteSize, PluginConfig};
     use dunlin_plugins::Limits;
 
-    use super::{PluginLimits, configured_memory};
+    use super::plugin_settings;
 
     /// The configuration repeats the ranges, because it is also built without the host.
     #[test]
@@ -190,10 +184,14 @@ mod tests {
     }
 
     #[test]
-    fn only_the_default_memory_limit_is_left_to_the_manifest() {
-        let mut limits = PluginLimits::default();
-        assert_eq!(configured_memory(&limits), None);
-        limits.memory.0 = 8 << 20;
-        assert_eq!(configured_memory(&limits), Some(8 << 20));
+    fn only_an_unset_memory_limit_is_left_to_the_manifest() {
+        let limit = |config: &PluginConfig| {
+            let settings = plugin_settings(config).expect("valid settings");
+            settings.limits.memory_bytes
+        };
+        let mut config = PluginConfig::default();
+        assert_eq!(limit(&config), None);
+        config.limits.memory.0 = Some(ByteSize(16 << 20));
+        assert_eq!(limit(&config), Some(16 << 20));
     }
 }

@@ -101,9 +101,9 @@ section! {
 section! {
     /// Resource limits of a plugin.
     pub struct PluginLimits {
-        /// Maximum memory of each plugin instance. While this has the default value, the plugin's
-        /// manifest can raise it to 64 MiB.
-        pub memory: ByteSize = ByteSize(16 << 20); 65_536..=268_435_456,
+        /// Maximum memory of each plugin instance. `"inherit"` is 16 MiB, or up to 64 MiB if the
+        /// plugin's manifest asks for more.
+        pub memory: Override<ByteSize> = Override(None); 65_536..=268_435_456,
         /// Maximum duration of a call to the plugin. `"inherit"` is 1 ms for ACLs and filters, 50
         /// ms for bridges and 5 s for authentication. Calls with large messages get more time.
         /// Except for authentication, only CPU time counts, and `"inherit"` is 20 times as long on
