@@ -273,6 +273,19 @@ fn a_deployment_names_the_plugin_beside_which_it_adds_one() {
 }
 
 #[test]
+fn the_removal_of_the_last_acl_plugin_needs_a_confirmation() {
+    let daemon = Daemon::with("");
+    let deploy = "plugin deploy builtin:acl-pattern --name acl config.rules.0.topic=a";
+    let effect = "The last acl plugin is removed";
+    expect_output(&daemon, deploy, "applied");
+    expect_error(&daemon, "config unset plugins.acl", effect);
+    expect_error(&daemon, "plugin rollback acl --yes", "add --force");
+    expect_output(&daemon, "plugin rollback acl --force", effect);
+    expect_output(&daemon, deploy, "applied");
+    expect_output(&daemon, "config unset plugins.acl --yes", effect);
+}
+
+#[test]
 fn a_restored_backup_has_the_deployed_plugin_and_never_starts_without_it() {
     let daemon = Daemon::with("");
     write_login_plugin(&daemon, 1);

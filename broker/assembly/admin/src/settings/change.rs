@@ -86,15 +86,13 @@ async fn try_change(
         result.changes.extend(plan.differences.iter().cloned());
         let before = access_plugins(admin.listeners.borrow().plugins());
         let after = &checked.access_plugins;
-        result
-            .warnings
-            .extend(plugin_warnings::for_removal(&before, after));
+        let effects = plugin_warnings::for_removal(&before, after);
         if wanted.mode == Mode::Rollback {
             result
                 .warnings
                 .extend(plugin_warnings::for_rollback(after, &stored, &next));
         }
-        review = Review::new(call, catalog, &plan).await?;
+        review = Review::new(call, catalog, &plan, effects).await?;
         result.warnings.append(&mut review.warnings);
         result.warnings.extend(review.effects.iter().cloned());
         let mut objects = ObjectChanges::default();

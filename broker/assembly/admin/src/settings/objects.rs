@@ -42,14 +42,22 @@ pub struct Review {
 }
 
 impl Review {
-    /// Checks a plan for `base`.
+    /// Checks a plan for `base`. `effects` are those of the other settings in the same change.
     ///
     /// # Errors
     /// An error response, if the plan is invalid or not possible.
-    pub async fn new(call: &Call, base: &Catalog, plan: &Plan) -> Answer<Self> {
+    pub async fn new(
+        call: &Call,
+        base: &Catalog,
+        plan: &Plan,
+        effects: Vec<String>,
+    ) -> Answer<Self> {
         let mut next = base.next();
         plan.apply_to(&mut next).map_err(refusal)?;
-        let mut review = Review::default();
+        let mut review = Review {
+            effects,
+            ..Review::default()
+        };
         review.check_feeds(call, base, &next, plan).await?;
         review.check_rules(call, base, &next, plan)?;
         if !review.effects.is_empty() {

@@ -1,4 +1,4 @@
-//! Warnings about changes of the plugins that restrict access. They need no confirmation, which scripts don't give.
+//! Warnings about changes of the plugins that restrict access.
 
 use dunlin_config::managed::{ManagedSettings, SettingKey};
 use dunlin_plugin_loader::plugins::Plugins;
@@ -36,13 +36,13 @@ pub fn access_plugins(plugins: &Plugins) -> Vec<AccessPlugin> {
     found
 }
 
-/// Returns a warning for each class that loses its last plugin.
+/// Returns a sentence for each class that loses its last plugin. Such a change needs a confirmation.
 pub fn for_removal(before: &[AccessPlugin], after: &[AccessPlugin]) -> Vec<String> {
     let mut warnings = Vec::new();
     for (class, effect) in CLASSES {
         let is_of_class = |plugin: &AccessPlugin| plugin.class == class;
         if before.iter().any(is_of_class) && !after.iter().any(is_of_class) {
-            warnings.push(format!("the last {class} plugin is removed: {effect}"));
+            warnings.push(format!("The last {class} plugin is removed: {effect}."));
         }
     }
     warnings
@@ -84,7 +84,7 @@ mod tests {
         let before = [plugin("a", "acl"), plugin("b", "auth"), plugin("c", "auth")];
         let warnings = for_removal(&before, &before[2..]);
         assert_eq!(warnings.len(), 1);
-        assert!(warnings[0].starts_with("the last acl plugin is removed"));
+        assert!(warnings[0].starts_with("The last acl plugin is removed"));
         assert_eq!(for_removal(&before, &[]).len(), 2);
         assert!(for_removal(&[], &before).is_empty());
     }

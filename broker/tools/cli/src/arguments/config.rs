@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::api::ApiOptions;
-use super::confirmation::Confirmation;
 
 /// Subcommands of `dunlin config`.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
@@ -37,9 +36,6 @@ pub enum ConfigCommand {
     Apply {
         #[command(flatten)]
         source: SettingsFile,
-        /// Accept limits that can delete stored messages, the first access rule, and the removal of queues, streams, their topics, deny rules or the last rule
-        #[arg(long)]
-        yes: bool,
         #[command(flatten)]
         options: SettingsOptions,
     },
@@ -65,11 +61,9 @@ pub enum ConfigCommand {
         /// Only this key, such as tenants.acme
         #[arg(long)]
         key: Option<String>,
-        /// Accept that removed access returns, or that messages are deleted or no longer collected. --yes alone doesn't
+        /// Accept that access is widened, or that messages are deleted or no longer collected. --yes alone doesn't
         #[arg(long)]
         force: bool,
-        #[command(flatten)]
-        confirmation: Confirmation,
         #[command(flatten)]
         options: SettingsOptions,
     },
@@ -99,6 +93,9 @@ pub struct SettingsOptions {
     /// Only check the change on all nodes, and show the differences
     #[arg(long)]
     pub dry_run: bool,
+    /// Don't ask. Except in a rollback, accept limits that can delete stored messages, the first access rule, and the removal of queues, streams, their topics, deny rules, the last rule, or the last auth or ACL plugin
+    #[arg(long)]
+    pub yes: bool,
     /// Fail unless the managed settings have this version. `dunlin acl`, `queues` and `streams` add no version
     #[arg(long, value_name = "VERSION")]
     pub if_version: Option<u64>,

@@ -6,7 +6,6 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::api::ApiOptions;
 use super::config::SettingsOptions;
-use super::confirmation::Confirmation;
 use super::plugin_image::{Packaging, PodStep};
 
 /// Commands for plugins.
@@ -57,8 +56,9 @@ pub enum PluginCommand {
     Rollback {
         /// Name of the plugin or connector
         name: String,
-        #[command(flatten)]
-        confirmation: Confirmation,
+        /// Accept the removal of the last auth or ACL plugin. --yes alone doesn't
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         options: SettingsOptions,
     },

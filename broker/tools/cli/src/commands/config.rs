@@ -9,7 +9,7 @@ use dunlin_api::settings::{SettingsEdit, SettingsRollback};
 
 use super::api_client::ApiClient;
 use super::reference::reference;
-use crate::arguments::{ConfigCommand, Confirmation, SettingsFile};
+use crate::arguments::{ConfigCommand, SettingsFile};
 use crate::error::{Error, Result};
 
 /// Exit code of `dunlin config diff --exit-code` if there are differences.
@@ -45,16 +45,12 @@ pub fn config(command: ConfigCommand) -> Result<()> {
                 unset: keys,
                 ..SettingsEdit::default()
             };
-            change::edit(&ApiClient::new(&options.api)?, &options, &edit)
+            change::apply(&ApiClient::new(&options.api)?, &options, &edit)
         }
-        ConfigCommand::Apply {
-            source,
-            yes,
-            options,
-        } => {
+        ConfigCommand::Apply { source, options } => {
             let client = ApiClient::new(&options.api)?;
             let edit = read_edit(&client, &source)?;
-            change::apply(&client, &options, &edit, Confirmation { yes })
+            change::apply(&client, &options, &edit)
         }
         ConfigCommand::Diff {
             source,
@@ -72,13 +68,11 @@ pub fn config(command: ConfigCommand) -> Result<()> {
             to,
             key,
             force,
-            confirmation,
             options,
         } => change::roll_back(
             &ApiClient::new(&options.api)?,
             &options,
             &SettingsRollback { to, key },
-            confirmation,
             force,
         ),
     }

@@ -27,9 +27,9 @@ pub fn plugin(command: &PluginCommand) -> Result<()> {
         PluginCommand::Deploy(deployment) => deploy::deploy(deployment),
         PluginCommand::Rollback {
             name,
-            confirmation,
+            force,
             options,
-        } => deploy::roll_back(name, *confirmation, options),
+        } => deploy::roll_back(name, *force, options),
         PluginCommand::Shadows(options) => shadows::shadows(options),
         PluginCommand::List => output::print(&format_table(
             ["PATH", "CLASS", "PURPOSE"],

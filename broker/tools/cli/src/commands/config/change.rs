@@ -16,25 +16,22 @@ use crate::error::{Result, bail};
 /// Edit or rollback, without its query parameters.
 type Change = ApiRequest<(), SettingsChanged>;
 
-/// Changes the managed settings.
+/// Changes the managed settings without a question. A change that can delete messages or widen access needs `--yes`.
 ///
 /// # Errors
 /// The change was refused, or a node cannot apply it.
 pub fn edit(client: &ApiClient, options: &SettingsOptions, edit: &SettingsEdit) -> Result<()> {
-    let answer = send(client, &EDIT.request().body(edit), options, None)?;
+    let confirm = options.yes.then_some("true");
+    let answer = send(client, &EDIT.request().body(edit), options, confirm)?;
     report(options, &answer)
 }
 
-/// Applies a file. If that can delete messages or widen access, it needs `--yes`, or an answer on the terminal.
+/// Changes the managed settings. If that can delete messages or widen access, it needs `--yes`, or an answer on the terminal.
 ///
 /// # Errors
 /// The user has cancelled, the change was refused, or a node cannot apply it.
-pub fn apply(
-    client: &ApiClient,
-    options: &SettingsOptions,
-    edit: &SettingsEdit,
-    confirmation: Confirmation,
-) -> Result<()> {
+pub fn apply(client: &ApiClient, options: &SettingsOptions, edit: &SettingsEdit) -> Result<()> {
+    let confirmation = Confirmation { yes: options.yes };
     let request = EDIT.request().body(edit);
     let mut options = options.clone();
     let mut confirm = confirmation.yes.then(|| "true".to_owned());
@@ -57,6 +54,7 @@ pub fn apply(
 pub fn diff(client: &ApiClient, api: ApiOptions, edit: &SettingsEdit) -> Result<bool> {
     let options = SettingsOptions {
         dry_run: true,
+        yes: false,
         if_version: None,
         api,
     };
@@ -74,9 +72,9 @@ pub fn roll_back(
     client: &ApiClient,
     options: &SettingsOptions,
     rollback: &SettingsRollback,
-    confirmation: Confirmation,
     force: bool,
 ) -> Result<()> {
+    let confirmation = Confirmation { yes: options.yes };
     let request = ROLL_BACK.request().body(rollback);
     let mut options = options.clone();
     let mut confirm = force.then(|| "true".to_owned());

@@ -10,7 +10,7 @@ use dunlin_config::plugin_path::{NAME_RULE, builtin_name, is_valid_name};
 use dunlin_config::schema::text_file::{describe_json_error, read_text};
 use serde_json::Value;
 
-use crate::arguments::{Confirmation, Deployment, SettingsOptions};
+use crate::arguments::{Deployment, SettingsOptions};
 use crate::commands::api_client::ApiClient;
 use crate::commands::config::{change, values};
 use crate::error::{Context, Result, bail};
@@ -89,7 +89,7 @@ pub fn deploy(deployment: &Deployment) -> Result<()> {
 ///
 /// # Errors
 /// There is no earlier version, or a node refuses it.
-pub fn roll_back(name: &str, confirmation: Confirmation, options: &SettingsOptions) -> Result<()> {
+pub fn roll_back(name: &str, force: bool, options: &SettingsOptions) -> Result<()> {
     let client = ApiClient::new(&options.api)?;
     let settings = client.call(SHOW)?;
     if has_shadow(&settings, name) {
@@ -106,7 +106,7 @@ pub fn roll_back(name: &str, confirmation: Confirmation, options: &SettingsOptio
         to: None,
         key: Some(key_of(&settings, name, false)),
     };
-    change::roll_back(&client, options, &rollback, confirmation, false)
+    change::roll_back(&client, options, &rollback, force)
 }
 
 /// Returns the default name of a plugin. Cargo writes `_` for the `-` in the name of a crate.
