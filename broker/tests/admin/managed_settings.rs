@@ -120,6 +120,25 @@ fn one_file_describes_queues_and_rules_and_never_deletes_messages_or_restores_ac
 }
 
 #[test]
+fn the_version_of_a_diff_covers_rules_that_another_command_changes() {
+    let daemon = Daemon::with("");
+    let file = "acl = [{ clients = 'all', access = 'read', topic = 'a' }]";
+    daemon.write("a.toml", file);
+    let reviewed_command = || {
+        let diff = expect_output(&daemon, "config diff a.toml", "Compared with version 0-");
+        let (_, rest) = diff
+            .split_once("Compared with version ")
+            .expect("a version");
+        let (version, _) = rest.split_once('.').expect("a sentence");
+        format!("config apply a.toml --yes --if-version {version}")
+    };
+    let outdated = reviewed_command();
+    expect_output(&daemon, "acl add read b --all --yes", "");
+    expect_error(&daemon, &outdated, "another command has changed");
+    expect_output(&daemon, &reviewed_command(), "Saved as version 1.");
+}
+
+#[test]
 fn a_file_with_rules_can_be_larger_than_a_configuration_file() {
     let daemon = Daemon::with("");
     let topic = "a".repeat(1_000);

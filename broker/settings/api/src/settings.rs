@@ -52,11 +52,16 @@ pub const CHECK: Operation<SettingsCandidate, ()> = Operation::post(
 const CHANGE_PARAMETERS: &[Parameter] = &[
     Parameter::number(
         "version",
-        "Fail with 409 unless the managed settings have this version. The routes for queues, streams and rules don't change it",
+        "Fail with 409 unless the managed settings have this version. It doesn't cover queues, streams and rules; see `catalog_digest`",
     ),
+    CATALOG_DIGEST,
     Parameter::flag("dry_run", "Only check the change and show the differences"),
     CONFIRM,
 ];
+pub const CATALOG_DIGEST: Parameter = Parameter::text(
+    "catalog_digest",
+    "Fail with 409 unless the queues, streams and rules are those of the dry run that has returned this `catalog_digest`",
+);
 pub const CONFIRM: Parameter = Parameter::text(
     "confirm",
     "Required if the change can delete messages, stop collecting them or widen access: `confirm` of a dry run or of the response 428, or `true`",
@@ -161,6 +166,8 @@ responses! {
         /// After a dry run of a change that needs a confirmation, the value for the parameter `confirm`. `warnings` names
         /// the effects.
         pub confirm: Option<String>,
+        /// After a dry run that has compared queues, streams or rules, the value for the parameter `catalog_digest`.
+        pub catalog_digest: Option<String>,
     }
 
     /// State of the managed settings on all nodes.

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dunlin_config::Diagnostic;
+use dunlin_config::{Diagnostic, Sha256Digest};
 use dunlin_queues::{FeedId, FeedKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use sha2::{Digest, Sha256};
 
 use crate::catalog::{Catalog, to_json};
 use crate::feeds::FeedSettings;
@@ -15,6 +16,8 @@ use crate::rules::RuleRecord;
 pub const ACL: &str = "acl";
 /// Keys of all lists.
 pub const LISTS: [&str; 3] = [ACL, list_of(FeedKind::Queue), list_of(FeedKind::Stream)];
+/// Length of [`Objects::digest`], which operators type.
+const DIGEST_DIGITS: usize = 12;
 
 /// Managed queues, streams and access rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -122,6 +125,14 @@ impl Objects {
             document[list] = entries.into();
         }
         document
+    }
+
+    /// Returns a short text that differs if the objects differ. It is the same on all nodes.
+    pub fn digest(&self) -> String {
+        let text = self.added_to(json!({})).to_string();
+        let mut digest = Sha256Digest(Sha256::digest(text).into()).to_string();
+        digest.truncate(DIGEST_DIGITS);
+        digest
     }
 
     fn take_list(

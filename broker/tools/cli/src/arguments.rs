@@ -42,7 +42,9 @@ pub use self::backup::{BackupOptions, RestoreOptions};
 pub use self::bans::{BanTarget, BansCommand};
 pub use self::bridges::BridgesOptions;
 pub use self::cluster::ClusterCommand;
-pub use self::config::{ConfigCommand, ReferenceFormat, SettingsFile, SettingsOptions};
+pub use self::config::{
+    ConfigCommand, ExpectedVersion, ReferenceFormat, SettingsFile, SettingsOptions,
+};
 pub use self::confirmation::Confirmation;
 pub use self::diagnose::{DropFilter, ExplainQuestion};
 pub use self::feeds::{

@@ -10,7 +10,7 @@ import { RequestError } from "./words.js";
 /** @typedef {{ key: string, managed: boolean, origin: string, ignored: boolean, value: any, toml: string }} SettingsObject */
 /** @typedef {{ version: number, objects: SettingsObject[], read_only: string | null }} Settings */
 /** @typedef {{ node: string, state: string, error?: string | null, ignored?: string[], pending_restart?: string[], notes?: string[] }} NodeResult */
-/** @typedef {{ version: number, changes: string[], warnings: string[], nodes: NodeResult[], confirm?: string }} Changed */
+/** @typedef {{ version: number, changes: string[], warnings: string[], nodes: NodeResult[], confirm?: string, catalog_digest?: string }} Changed */
 /**
  * The page that opens a dialog.
  * @typedef {{ settings: () => Settings, refresh: () => Promise<unknown> }} Editor
@@ -71,6 +71,8 @@ export function changeDialog(editor, { title, note, fields, path = "settings", r
   let reviewed = "";
   /** Code that accepts the effects on the screen, such as deleted messages. */
   let code = "";
+  /** State of the queues, streams and rules with which the differences on the screen were computed. */
+  let digest = "";
 
   /** @param {unknown} [content] */
   function showReview(content, accepted = "") {
@@ -81,9 +83,11 @@ export function changeDialog(editor, { title, note, fields, path = "settings", r
   async function attempt() {
     const body = request(base), text = JSON.stringify(body), isDryRun = text !== reviewed;
     fill(review, h("p", isDryRun ? "Checking …" : "Applying …"));
+    if (isDryRun) digest = "";
     /** @type {Changed} */
-    const result = await post(path + query({ version: String(base.version), dry_run: isDryRun, confirm: code }), body);
+    const result = await post(path + query({ version: String(base.version), catalog_digest: digest, dry_run: isDryRun, confirm: code }), body);
     code = result.confirm ?? "";
+    digest = result.catalog_digest ?? "";
     const outcome = [result.warnings.map((warning) => h("p", icon("warn"), withCode(warning))), nodeResults(result.nodes)];
     if (!isDryRun) return () => showDialog(`Saved as version ${result.version}`, outcome);
     if (result.changes.length) showReview([h("h3", "Differences"), differences(result.changes), outcome], text);

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use dunlin_api::settings::SettingsChanged;
+use dunlin_api::settings::{CATALOG_DIGEST, SettingsChanged};
 use dunlin_audit::notes;
-use dunlin_catalog::objects::ObjectChanges;
+use dunlin_catalog::objects::{ObjectChanges, Objects};
 use dunlin_catalog::plan::{Mode, Plan, Wanted};
 use dunlin_catalog::settings::{Revision, SettingsHistory};
 use dunlin_catalog::{Catalog, CommitError, Kind};
@@ -49,6 +49,13 @@ pub async fn change(
                 "the managed settings have version {version}, not {expected}, so nothing was changed: check them and try again"
             )));
         }
+        // The commands for queues, streams and rules add no version of the settings.
+        let expected_digest = call.text(CATALOG_DIGEST.name);
+        if expected_digest.is_some_and(|expected| expected != Objects::of(&catalog).digest()) {
+            return Err(reply::conflict(
+                "another command has changed queues, streams or access rules, so nothing was changed: check them and try again",
+            ));
+        }
         let (next, wanted) = edit(&catalog, &base)?;
         if let Some(changed) = try_change(call, &catalog, &base, next, &wanted).await? {
             return Ok(changed);
@@ -74,12 +81,15 @@ async fn try_change(
         warnings: check_values(admin, &stored, &next)?,
         ..SettingsChanged::default()
     };
+    let dry_run = call.flag("dry_run") == Some(true);
+    if dry_run && (wanted.mode == Mode::Rollback || !wanted.objects.lists.is_empty()) {
+        result.catalog_digest = Some(Objects::of(catalog).digest());
+    }
     let mut plan = Plan::new(catalog, wanted, |id| admin.feeds.is_configured(id));
     shorten(&mut plan.warnings);
     result.warnings.append(&mut plan.warnings);
     let mut review = Review::default();
     if next != stored || !plan.differences.is_empty() {
-        let dry_run = call.flag("dry_run") == Some(true);
         let checked = check_on_all_nodes(call, &next, dry_run).await?;
         let changes = stored.changes_to(&next, [&admin.schemas_for(&stored), &checked.schemas]);
         result.changes = changes.iter().map(ToString::to_string).collect();
@@ -108,6 +118,12 @@ async fn try_change(
             return Ok(Some(result));
         }
         review.check_confirmation(call, wanted.mode)?;
+        let lacks_digest =
+            requested_version(call).is_some() && call.text(CATALOG_DIGEST.name).is_none();
+        if lacks_digest && !plan.differences.is_empty() {
+            let warning = "the number of a version doesn't cover queues, streams and access rules; pass the whole version that `dunlin config diff` prints, or `catalog_digest` in an API request";
+            result.warnings.push(warning.into());
+        }
         result.version += 1;
         let revision = Revision {
             version: result.version,

@@ -1,6 +1,8 @@
 //! Commands for the configuration and the managed settings.
 
+use std::num::ParseIntError;
 use std::path::PathBuf;
+use std::str::FromStr;
 
 use clap::{Args, Subcommand, ValueEnum};
 
@@ -96,11 +98,35 @@ pub struct SettingsOptions {
     /// Don't ask. Except in a rollback, accept limits that can delete stored messages, the first access rule, and the removal of queues, streams, their topics, deny rules, the last rule, or the last auth or ACL plugin
     #[arg(long)]
     pub yes: bool,
-    /// Fail unless the managed settings have this version. `dunlin acl`, `queues` and `streams` add no version
+    /// Fail unless the managed settings have this version. A version from `dunlin config diff`, such as 3-1f0c52a9be47, also covers queues, streams and rules
     #[arg(long, value_name = "VERSION")]
-    pub if_version: Option<u64>,
+    pub if_version: Option<ExpectedVersion>,
     #[command(flatten)]
     pub api: ApiOptions,
+}
+
+/// State on which a change of the managed settings is based, written as `NUMBER` or `NUMBER-DIGEST`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpectedVersion {
+    /// Version of the managed settings.
+    pub number: u64,
+    /// Digest of the queues, streams and rules.
+    pub catalog_digest: Option<String>,
+}
+
+impl FromStr for ExpectedVersion {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        let (number, digest) = match text.split_once('-') {
+            Some((number, digest)) => (number, Some(digest)),
+            None => (text, None),
+        };
+        Ok(ExpectedVersion {
+            number: number.parse()?,
+            catalog_digest: digest.map(String::from),
+        })
+    }
 }
 
 /// File with managed settings.

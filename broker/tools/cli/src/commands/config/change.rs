@@ -2,12 +2,12 @@
 
 use dunlin_api::ApiRequest;
 use dunlin_api::settings::{
-    EDIT, NodeSettings, ROLL_BACK, SettingsChanged, SettingsEdit, SettingsRollback,
+    CATALOG_DIGEST, EDIT, NodeSettings, ROLL_BACK, SettingsChanged, SettingsEdit, SettingsRollback,
 };
 use dunlin_http_client::http::StatusCode;
 
 use super::slow_check::repeat_while_slow;
-use crate::arguments::{ApiOptions, Confirmation, SettingsOptions};
+use crate::arguments::{ApiOptions, Confirmation, ExpectedVersion, SettingsOptions};
 use crate::commands::api_client::ApiClient;
 use crate::commands::api_client::calls::Answer;
 use crate::commands::output::{cell, warning_lines};
@@ -39,7 +39,7 @@ pub fn apply(client: &ApiClient, options: &SettingsOptions, edit: &SettingsEdit)
         let planned = plan(client, &request, &options)?;
         if planned.confirm.is_some() {
             confirmation.ask(&format!("{}Apply?", describe_changes(&planned)))?;
-            options.if_version = Some(planned.version);
+            options.if_version = Some(version_of(&planned));
             confirm = planned.confirm;
         }
     }
@@ -81,7 +81,7 @@ pub fn roll_back(
     if confirmation.should_prompt_user() && !options.dry_run {
         let planned = plan(client, &request, &options)?;
         confirmation.ask(&format!("{}Roll back?", describe_changes(&planned)))?;
-        options.if_version = Some(planned.version);
+        options.if_version = Some(version_of(&planned));
         confirm = planned.confirm;
     }
     let answer = send(client, &request, &options, confirm.as_deref())?;
@@ -123,15 +123,26 @@ fn plan(
     send(client, request, &options, None)?.parse()
 }
 
+/// Returns the state with which a dry run has compared its change.
+fn version_of(planned: &SettingsChanged) -> ExpectedVersion {
+    ExpectedVersion {
+        number: planned.version,
+        catalog_digest: planned.catalog_digest.clone(),
+    }
+}
+
 fn send(
     client: &ApiClient,
     request: &Change,
     options: &SettingsOptions,
     confirm: Option<&str>,
 ) -> Result<Answer<SettingsChanged>> {
+    let expected = options.if_version.as_ref();
+    let digest = expected.and_then(|version| version.catalog_digest.as_deref());
     let request = request
         .clone()
-        .with_optional("version", options.if_version)
+        .with_optional("version", expected.map(|version| version.number))
+        .with_optional(CATALOG_DIGEST.name, digest)
         .with_flag("dry_run", options.dry_run)
         .with_optional("confirm", confirm);
     let attempt = || client.attempt(request.clone());
@@ -157,10 +168,13 @@ fn report(options: &SettingsOptions, answer: &Answer<SettingsChanged>) -> Result
         } else {
             "Saved as"
         };
+        let version = match &changed.catalog_digest {
+            Some(digest) => format!("{}-{digest}", changed.version),
+            None => changed.version.to_string(),
+        };
         format!(
-            "{}{summary} version {}.\n{}",
+            "{}{summary} version {version}.\n{}",
             describe_changes(&changed),
-            changed.version,
             describe_nodes(&changed.nodes)
         )
     })?;
