@@ -163,6 +163,39 @@ fn describe_tolerance(nodes: usize, disks: usize) -> String {
     format!("{service}; acknowledged data {data}\n")
 }
 
+/// Lists the persistent sessions that wait for a node or a failover instance to start.
+fn describe_sessions_in_failover(status: &Cluster) -> String {
+    let is_serving = |node: &Member| matches!(node.status.as_str(), "ready" | "unready");
+    let mut text = String::new();
+    // An instance counts the sessions of its failed node, unless that node was removed.
+    for owner in status
+        .nodes
+        .iter()
+        .filter(|node| node.failed_node_id.is_none())
+    {
+        let has_store =
+            |node: &&Member| node.id == owner.id || node.failed_node_id.as_ref() == Some(&owner.id);
+        let holders = Vec::from_iter(status.nodes.iter().filter(has_store));
+        // Sessions that need an operator are listed as a problem.
+        let is_listed = |node: &Member| {
+            let mut stores = status.unavailable_stores.iter();
+            stores.any(|store| store.owner == node.name)
+        };
+        let sessions = owner.sessions.unwrap_or(0);
+        if sessions > 0
+            && !holders
+                .iter()
+                .any(|node| is_serving(node) || is_listed(node))
+        {
+            text += &format!(
+                "No reachable node serves the persistent sessions of {} yet ({sessions} in total)\n",
+                owner.name
+            );
+        }
+    }
+    text
+}
+
 fn describe(status: Cluster) -> String {
     let (voters, term) = (status.voters, status.term);
     let plural = if voters == 1 { "" } else { "s" };
@@ -197,6 +230,7 @@ fn describe(status: Cluster) -> String {
             output += &format!("{} is not ready: {reason}\n", status.label(node));
         }
     }
+    output += &describe_sessions_in_failover(&status);
     for node in status.nodes.iter().filter(|node| node.replicas.is_empty()) {
         if let Some(replica) = node.outdated_replicas.first() {
             let name = status.label(node);
@@ -218,4 +252,30 @@ fn describe(status: Cluster) -> String {
         output += &format!("Problem: {problem}\n");
     }
     output
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn sessions_are_listed_until_their_node_or_its_instance_serves_them() {
+        let waiting = "No reachable node serves the persistent sessions of c yet (7 in total)\n";
+        for (node, instance, expected) in [
+            ("down", "down", waiting),
+            ("down", "starting", waiting),
+            ("starting", "ready", ""),
+            ("unready", "down", ""),
+        ] {
+            let status = json!({ "nodes": [
+                { "id": "1", "name": "b", "status": "down", "sessions": 0 },
+                { "id": "2", "name": "c", "status": node, "sessions": 7 },
+                { "id": "3", "name": "c beside a", "status": instance, "sessions": 7, "failed_node_id": "2" },
+            ] });
+            let status: Cluster = serde_json::from_value(status).expect("a status");
+            assert_eq!(describe_sessions_in_failover(&status), expected);
+        }
+    }
 }
