@@ -38,8 +38,9 @@ impl Declarations {
     }
 
     /// Applies the queues and streams that operators have declared while the broker runs.
-    pub fn set_managed(&self, managed: Catalog) {
-        self.managed.replace(managed);
+    pub fn set_managed(&self, catalog: &dunlin_catalog::Catalog) {
+        self.feeds.set_pruned(catalog.pruned_feeds());
+        self.managed.replace(catalog.feeds());
         self.apply_queue_and_stream_definitions();
     }
 
