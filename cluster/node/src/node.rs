@@ -70,7 +70,7 @@ pub struct Node {
     directory: Arc<SessionDirectory>,
     claims: Arc<Claims>,
     wills: Arc<Wills>,
-    placer: SessionPlacer,
+    placer: Arc<SessionPlacer>,
     moves: Arc<SessionMoves>,
     // Queue of sessions to end, mostly because their clients have moved to other nodes. Taken once
     // by the task that ends them.
@@ -325,8 +325,17 @@ impl Node {
         if let Some(reason) = self.not_ready_reason() {
             return Err(PlacementError::NotReady(reason));
         }
-        if self.routing.links.load().is_empty() {
-            return Ok(SessionPlacement::Local(None));
+        let is_alone = || self.routing.links.load().is_empty();
+        if is_alone() {
+            if !request.is_persistent {
+                return Ok(SessionPlacement::Local(None));
+            }
+            // Sessions and pinned clients get their entries when a second node joins, which may have just happened.
+            let client = self.directory.client_hash(request.client_id);
+            let pin = client.map(|client| self.placer.pin(request.client_id, client));
+            if is_alone() {
+                return Ok(SessionPlacement::Local(Some(Box::new(pin))));
+            }
         }
         self.placer.find(request).await
     }
@@ -388,6 +397,10 @@ impl Node {
 
     pub(crate) fn metadata(&self) -> &MetadataHandle {
         &self.metadata
+    }
+
+    pub(crate) fn placer(&self) -> &SessionPlacer {
+        &self.placer
     }
 
     pub(crate) fn claims(&self) -> &Claims {

@@ -13,14 +13,15 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
 
 use dunlin_codec::{Qos, RetainHandling, SubscriptionOptions};
+use dunlin_connection::{PreAuthenticated, SessionRequest};
 use dunlin_log::MemoryDisk;
 use dunlin_meta::{Command, TokenHash};
 use dunlin_metrics::Registry;
-use dunlin_node::{JoinToken, Node, NodeId, Settings, exchange_queues};
+use dunlin_node::{JoinToken, Node, NodeId, SessionPlacement, Settings, exchange_queues};
 use dunlin_peer::{Authority, ClusterId, Identity};
 use dunlin_router::ports::{Barrier, NoStore, PendingAcks, Store};
 use dunlin_router::{
-    AttachRequest, Dispatch, Origin, Publication, Router, Session, SubscribeOutcome,
+    AttachRequest, DetachRequest, Dispatch, Origin, Publication, Router, Session, SubscribeOutcome,
     SubscribeRequest,
 };
 use dunlin_session::SessionId;
@@ -137,6 +138,30 @@ impl Broker {
             .session
     }
 
+    fn end(&self, session: &Arc<Session>) {
+        let request = DetachRequest::default();
+        let mut dispatch = self.dispatch.borrow_mut();
+        self.router
+            .detach(session, request, self.router.now(), &mut dispatch);
+    }
+
+    /// Places a client that requests a persistent session, which must not be on another node.
+    async fn place(&self, client_id: &str) -> SessionPlacement {
+        let request = SessionRequest {
+            client_id,
+            clean_start: false,
+            is_persistent: true,
+            is_relayed: false,
+            may_be_foreign: false,
+            has_other_mount_points: false,
+            client: &PreAuthenticated::default(),
+        };
+        let found = timeout(TIMEOUT, self.node.find_session(request)).await;
+        let placement = found.unwrap().unwrap();
+        assert!(matches!(placement, SessionPlacement::Local(_)));
+        placement
+    }
+
     /// Subscribes a session to a filter, and waits until all nodes know the subscription.
     async fn subscribe(&self, session: &Arc<Session>, filter: &str) {
         let request = SubscribeRequest {
@@ -245,28 +270,44 @@ async fn a_session_that_begins_while_the_previous_one_ends_is_in_the_metadata_lo
     let settings = settings("one", &directory, free_address());
     let one = Broker::launch_with_store(settings, directory, Arc::new(sessions));
     one.wait_until_ready().await;
-    let (two, _) = Broker::start("two", Some((&one, &token))).await;
-    let store = one.node.store_id().unwrap();
-    let cluster = one.router.cluster().unwrap();
-    let wait_for_entry_after = async |index: u64| {
-        two.wait_for(|view| {
-            let mut sessions = view.state.sessions();
-            sessions.any(|(_, session)| session.store == store && session.generation.0 > index)
-        })
-        .await;
-        two.node.view().await.unwrap().state.last_applied()
+    let generation = async || {
+        let view = one.node.view().await.unwrap();
+        let mut sessions = view.state.sessions();
+        sessions.next().map(|(_, session)| session.generation.0)
     };
-    // The previous session has ended after the client was admitted to it.
-    let session = one.session_with_expiry("client", 60).await;
-    cluster.client_connected(&session.client_id, None, None);
-    let index = wait_for_entry_after(0).await;
+    let final_generation = async || {
+        // Proposals are applied in their order, and this one has no effect.
+        let token = TokenHash([0; 32]);
+        let barrier = one.node.propose(Command::RevokeToken { token });
+        let _ = timeout(TIMEOUT, barrier).await.unwrap();
+        generation().await
+    };
 
-    // The end of the previous session is announced after the client has connected.
-    one.wait_for(|view| view.state.last_applied() >= index)
-        .await;
-    cluster.session_ended(&session.client_id, true);
-    wait_for_entry_after(index).await;
-    assert_eq!(two.node.is_session_local("client"), Some(false));
+    // A second node joins between the placement and the creation of the session.
+    let placement = one.place("client").await;
+    let (two, _) = Broker::start("two", Some((&one, &token))).await;
+    let session = one.session_with_expiry("client", 60).await;
+    drop(placement);
+    let first = final_generation().await;
+    assert!(first.is_some());
+
+    // The previous session ends after the client was placed with its entry.
+    let placement = one.place("client").await;
+    one.end(&session);
+    let session = one.session_with_expiry("client", 60).await;
+    drop(placement);
+    assert_eq!(final_generation().await, first);
+
+    // The client is placed while the entry is ending.
+    one.end(&session);
+    let placement = one.place("client").await;
+    let second = generation().await;
+    assert!(second > first, "the placement waits for a new entry");
+    assert_eq!(final_generation().await, second);
+
+    // The client is refused after its placement.
+    drop(placement);
+    assert_eq!(final_generation().await, None);
     for broker in [&one, &two] {
         broker.node.stop().await;
     }

@@ -1,15 +1,16 @@
 //! Choice of the node that serves a client.
 
-use std::sync::Arc;
+mod entries;
+
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dunlin_connection::SessionRequest;
 use dunlin_meta::{ClientHash, Command, Generation, NodeId, PersistentSession, StoreId};
-use dunlin_router::BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX;
+use dunlin_router::{BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX, Router};
 use tokio::time::sleep;
 
 use super::spread::is_spread;
-use crate::clients::attaching::ClaimGuard;
 use crate::clients::claims::Claims;
 use crate::clients::moves::SessionMoves;
 use crate::clients::requests::{ClaimError, ClaimOutcome, ConflictPolicy};
@@ -24,9 +25,9 @@ const HEAD_START: Duration = Duration::from_millis(300);
 
 /// Location of a client's session.
 pub enum SessionPlacement {
-    /// The session is on this node, or will be created here. Newer connections with the same client
-    /// ID on other nodes wait until the guard is dropped.
-    Local(Option<ClaimGuard>),
+    /// The session is on this node, or will be created here. Until the guard is dropped, newer connections with the
+    /// same client ID on other nodes wait, and a persistent session keeps its entry in the metadata log.
+    Local(Option<Box<dyn Send>>),
     /// Another node has the session, or has queued messages of the client that its new messages must not overtake.
     Remote(NodeId),
 }
@@ -57,6 +58,7 @@ pub enum PlacementError {
 /// Finds sessions in the cluster, and creates new ones on this node.
 pub(crate) struct SessionPlacer {
     pub me: NodeId,
+    pub router: Weak<Router>,
     pub directory: Arc<SessionDirectory>,
     pub claims: Arc<Claims>,
     pub moves: Arc<SessionMoves>,
@@ -67,7 +69,7 @@ impl SessionPlacer {
     /// Finds the node that has a client's session or is going to create it. If the result is this node, connections
     /// with the client ID on other nodes have ended, and a local one is taken over as usual.
     pub async fn find(
-        &self,
+        self: &Arc<Self>,
         request: SessionRequest<'_>,
     ) -> Result<SessionPlacement, PlacementError> {
         let SessionRequest {
@@ -88,6 +90,7 @@ impl SessionPlacer {
         };
         for _ in 0..MAX_ATTEMPTS {
             self.moves.wait_for(client_id).await;
+            self.remove_unused_entry(client_id, client).await;
             if let Some(session) = sessions.session(client) {
                 let owner = sessions.owner(session.store);
                 let needs_check = match owner {
@@ -154,28 +157,30 @@ impl SessionPlacer {
             if self.moves.is_moving(client_id) {
                 continue;
             }
-            match sessions.session(client) {
-                Some(session) if sessions.owner(session.store) == Some(self.me) => {
-                    return Ok(SessionPlacement::Local(claimed));
-                }
-                // According to the metadata log, the session is now on another node, so try again.
-                Some(_) => continue,
-                None if !persistent => return Ok(SessionPlacement::Local(claimed)),
-                None => {}
+            let pin = persistent.then(|| self.pin(client_id, client));
+            // An unused entry may be ending. The proposal follows that end, and is refused if the entry stays.
+            if persistent
+                && (self.unused_entry(client_id, client).is_some()
+                    || sessions.session(client).is_none())
+            {
+                let store = sessions.own_store().ok_or(PlacementError::NotAMember)?;
+                let begin = Command::BeginSession { client, store };
+                let _ = self.metadata.propose(begin).await;
             }
-            let store = sessions.own_store().ok_or(PlacementError::NotAMember)?;
-            // If another node has created a session for the client first, that session is found in
-            // the next attempt.
-            let begin = Command::BeginSession { client, store };
-            if self.metadata.propose(begin).await.is_ok() {
-                return Ok(SessionPlacement::Local(claimed));
+            // If another node has created a session for the client first, that session is found in the next attempt.
+            let is_placed = match sessions.session(client) {
+                Some(session) => sessions.owner(session.store) == Some(self.me),
+                None => !persistent,
+            };
+            if is_placed {
+                return Ok(SessionPlacement::Local(Some(Box::new((pin, claimed)))));
             }
         }
         Err(PlacementError::Moving)
     }
 
     /// Returns whether this node runs the bridge or webhook with this client ID.
-    pub async fn claim_bridge(&self, client_id: &str) -> bool {
+    pub async fn claim_bridge(self: &Arc<Self>, client_id: &str) -> bool {
         let sessions = &self.directory;
         let (Some(client), Some(store)) = (sessions.client_hash(client_id), sessions.own_store())
         else {
@@ -184,6 +189,8 @@ impl SessionPlacer {
         if !self.moves.try_pin_bridge_session(client_id) {
             return false;
         }
+        let _pin = self.pin(client_id, client);
+        self.remove_unused_entry(client_id, client).await;
         if sessions.session(client).is_none() && is_spread(client_id) {
             self.let_designated_node_go_first(client_id, store).await;
         }

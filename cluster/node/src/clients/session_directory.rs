@@ -15,7 +15,7 @@ use dunlin_meta::{
     PersistentSession, SessionTable, StoreId,
 };
 use foldhash::fast::RandomState;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -42,9 +42,8 @@ pub(crate) struct SessionDirectory {
     /// Clone of the table in the cluster state, with which it shares most of its memory. Only the thread that applies
     /// the metadata log changes it.
     sessions: RwLock<SessionTable>,
-    /// Sessions that have ended on this node, until the metadata log says so too. They can't just be removed from
-    /// `sessions`, because the next clone would bring them back.
-    ending: DashMap<ClientHash, PersistentSession, RandomState>,
+    /// Number of pins of each client's entry: at most one for each connection or bridge that is being placed.
+    pins: Mutex<BTreeMap<ClientHash, usize>>,
     /// Number of changes of `sessions` after which it is replaced with a new clone.
     changes_until_sharing: AtomicUsize,
     /// Bridges and webhooks that run on this node, with or without a persistent session.
@@ -104,25 +103,35 @@ impl SessionDirectory {
     }
 
     pub fn session(&self, client: ClientHash) -> Option<PersistentSession> {
-        // `ending` is read first, because a session leaves it only after it has left `sessions`.
-        let ending = self.ending.get(&client).map(|session| *session);
-        let logged = self.sessions.read().get(client);
-        logged.filter(|session| Some(*session) != ending)
+        self.sessions.read().get(client)
     }
 
-    /// Hides a session that has ended on this node, before the metadata log removes it.
-    pub fn hide(&self, client: ClientHash, session: PersistentSession) {
-        self.ending.insert(client, session);
+    /// Keeps this node from ending a client's entry, until [`unpin`](Self::unpin) is called.
+    pub fn pin(&self, client: ClientHash) {
+        *self.pins.lock().entry(client).or_default() += 1;
     }
 
-    /// Returns the clients whose session is hidden.
-    pub fn hidden(&self) -> Vec<ClientHash> {
-        self.ending.iter().map(|entry| *entry.key()).collect()
+    /// Removes a pin. If it was the client's last one, calls `if_last` while new pins wait.
+    pub fn unpin(&self, client: ClientHash, if_last: impl FnOnce()) {
+        let mut pins = self.pins.lock();
+        let count = pins.remove(&client).unwrap_or_default();
+        debug_assert!(count > 0, "each pin is removed once");
+        if count > 1 {
+            pins.insert(client, count - 1);
+        } else {
+            if_last();
+        }
     }
 
-    /// Undoes [`hide`](Self::hide).
-    pub fn reveal(&self, client: ClientHash) {
-        self.ending.remove(&client);
+    /// Calls `action` while new pins wait. Returns `None` instead if the client's entry is pinned.
+    pub fn unless_pinned<T>(&self, client: ClientHash, action: impl FnOnce() -> T) -> Option<T> {
+        let pins = self.pins.lock();
+        (!pins.contains_key(&client)).then(action)
+    }
+
+    /// Returns the clients whose entries are pinned.
+    pub fn pinned(&self) -> BTreeSet<ClientHash> {
+        self.pins.lock().keys().copied().collect()
     }
 
     pub fn insert(&self, client: ClientHash, session: PersistentSession) {
@@ -136,8 +145,6 @@ impl SessionDirectory {
             self.sessions.write().remove(client);
             self.count_change();
         }
-        self.ending
-            .remove_if(&client, |_, ending| *ending == session);
     }
 
     fn count_change(&self) {
@@ -148,18 +155,6 @@ impl SessionDirectory {
 
     /// Replaces all sessions with those of the cluster state, without copying them.
     pub fn share_sessions(&self, sessions: &SessionTable) {
-        self.share_table(sessions);
-        self.forget_ended(sessions);
-    }
-
-    fn forget_ended(&self, sessions: &SessionTable) {
-        // A snapshot ends sessions without calls of `remove`, and `hide` may come just after `remove`.
-        self.ending
-            .retain(|client, ending| sessions.get(*client) == Some(*ending));
-        self.ending.shrink_to_fit();
-    }
-
-    fn share_table(&self, sessions: &SessionTable) {
         self.replace_sessions(sessions.clone());
         let changes = 1 + sessions.len() / SESSIONS_PER_UNSHARED_CHANGE;
         self.changes_until_sharing.store(changes, Ordering::Relaxed);
@@ -171,11 +166,7 @@ impl SessionDirectory {
     /// Sharing after every log entry would be slow, because the next change of the state copies its list of pages.
     pub fn share_sessions_if_due(&self, sessions: &SessionTable) {
         if self.changes_until_sharing.load(Ordering::Relaxed) == 0 {
-            self.share_table(sessions);
-            // Visiting `ending` each time would be quadratic when a whole fleet expires.
-            if self.ending.len() < self.ending.capacity() / 4 {
-                self.forget_ended(sessions);
-            }
+            self.share_sessions(sessions);
         }
     }
 
@@ -393,23 +384,18 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_has_ended_here_stays_hidden_while_the_state_has_it() {
-        let mut table = SessionTable::default();
-        table.insert(client(1), session(1, 1));
+    fn an_entry_stays_pinned_until_its_last_pin_is_removed() {
         let directory = SessionDirectory::default();
-        directory.share_sessions(&table);
-        directory.hide(client(1), session(1, 1));
-        directory.share_sessions(&table);
-        assert_eq!(directory.session(client(1)), None);
+        directory.pin(client(1));
+        directory.pin(client(1));
+        directory.unpin(client(1), || panic!("one pin is left"));
+        assert_eq!(directory.unless_pinned(client(1), || 7), None);
+        assert_eq!(directory.unless_pinned(client(2), || 7), Some(7));
 
-        directory.remove(client(1), session(1, 1));
-        assert!(directory.ending.is_empty());
-        directory.insert(client(1), session(1, 2));
-        assert_eq!(directory.session(client(1)), Some(session(1, 2)));
-
-        directory.hide(client(1), session(1, 2));
-        directory.share_sessions(&SessionTable::default());
-        assert!(directory.ending.is_empty());
+        let mut was_last = false;
+        directory.unpin(client(1), || was_last = true);
+        assert!(was_last);
+        assert!(directory.pinned().is_empty());
     }
 
     #[test]

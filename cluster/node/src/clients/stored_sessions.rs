@@ -168,8 +168,8 @@ impl StoredSessions {
     pub fn reconcile(&mut self, state: &ClusterState) -> Vec<Command> {
         let own_store = self.directory.own_store();
         let routes = own_store.and_then(|id| state.store(id));
-        // This is read first, so that a session that ends meanwhile stays hidden.
-        let hidden = self.directory.hidden();
+        // This is read first, so that a connection that gets its session meanwhile is still found.
+        let pinned = self.directory.pinned();
         let mut unrouted = Vec::new();
         let mut sessions = self.persistent_sessions(|record| {
             for (filter, subscription) in &record.subscriptions {
@@ -194,11 +194,6 @@ impl StoredSessions {
             let found = sessions.binary_search_by_key(&key(client), |it| key(it.client));
             found.is_ok()
         };
-        // The proposal to end a session is lost if the node is marked as down first. If the client has a new session
-        // here, the old entry stands for it.
-        for client in hidden.into_iter().filter(|client| is_stored(*client)) {
-            self.directory.reveal(client);
-        }
         let is_logged_here = |client| state.session(client).is_some_and(|it| it.store == store);
         let mut differing: Vec<_> = sessions
             .iter()
@@ -206,7 +201,9 @@ impl StoredSessions {
             .collect();
         let has_all_logged = sessions.len() - differing.len() == state.session_count(store);
         differing.sort_unstable_by_key(|session| session.id);
-        let mut commands = Vec::new();
+        // A connection that was placed while this node was alone has no entry yet. Existing entries stay as they are.
+        let begin = |&client: &ClientHash| Command::BeginSession { client, store };
+        let mut commands: Vec<_> = pinned.iter().map(begin).collect();
         for session in differing {
             let client = session.client;
             if state.session(client).is_some() {
@@ -220,7 +217,7 @@ impl StoredSessions {
         }
         let is_here = |client| is_stored(client) || self.directory.has_bridge(client);
         for (client, logged) in state.sessions() {
-            if logged.store == store && !is_here(client) {
+            if logged.store == store && !is_here(client) && !pinned.contains(&client) {
                 let generation = logged.generation;
                 commands.push(Command::EndSession { client, generation });
             }
@@ -308,19 +305,19 @@ mod tests {
     use crate::testing::{Broker, MockTransport, apply_command, cluster_of_version, id};
 
     #[tokio::test]
-    async fn a_session_whose_end_was_not_logged_is_ended_again_or_revealed() {
+    async fn a_session_whose_end_was_not_logged_is_ended_again_unless_its_entry_is_needed() {
         let broker = Broker::start();
         let mut state = cluster_of_version(5);
         let store = state.member(id(1)).unwrap().store;
         let directory = Arc::new(SessionDirectory::default());
         directory.set_cluster(*state.cluster().unwrap());
         directory.set_own_store(store);
-        let [gone, back] = ["gone", "back"].map(|id| directory.client_hash(id).unwrap());
-        for client in [gone, back] {
+        let hash = |id| directory.client_hash(id).unwrap();
+        let [gone, back, connecting] = ["gone", "back", "connecting"].map(hash);
+        for client in [gone, back, connecting] {
             apply_command(&mut state, 1, Command::BeginSession { client, store });
-            directory.share_sessions(state.session_table());
-            directory.hide(client, state.session(client).unwrap());
         }
+        directory.pin(connecting);
         broker.connect(&"back".into()).await;
 
         let (evictions, _ended) = unbounded_channel();
@@ -331,9 +328,9 @@ mod tests {
             client: gone,
             generation: state.session(gone).unwrap().generation,
         };
-        assert_eq!(stored.reconcile(&state), [end]);
-        assert_eq!(directory.session(gone), None);
-        assert_eq!(directory.session(back), state.session(back));
+        let client = connecting;
+        let begin = Command::BeginSession { client, store };
+        assert_eq!(stored.reconcile(&state), [begin, end]);
     }
 
     #[tokio::test]

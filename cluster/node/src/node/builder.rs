@@ -190,6 +190,7 @@ impl NodeBuilder {
         let metadata = MetadataHandle::new(inbox.receiver.events.clone());
         let placer = SessionPlacer {
             me,
+            router: Arc::downgrade(&router),
             directory: directory.clone(),
             claims: claims.clone(),
             moves: moves.clone(),
@@ -210,7 +211,7 @@ impl NodeBuilder {
             directory,
             claims,
             wills,
-            placer,
+            placer: Arc::new(placer),
             moves,
             evictions: Mutex::new(Some(evictions)),
             will_events: Mutex::new(Some(will_events)),

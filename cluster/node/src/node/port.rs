@@ -7,7 +7,6 @@ use std::task::Waker;
 
 use dunlin_codec::Qos;
 use dunlin_connection::is_reserved_client_id;
-use dunlin_meta::Command;
 use dunlin_router::ports::{
     Barrier, LocalSubscriptionAnnouncement, MemberCounts, PendingAcks, RemoteMembers,
 };
@@ -24,27 +23,6 @@ use crate::metadata::handle::MetadataEvent;
 
 /// Maximum number of shared subscriptions in one announcement of their members.
 const MAX_GROUPS_PER_FRAME: usize = 16;
-
-impl Node {
-    /// Adds a client's stored session to the metadata log, if it has no entry there.
-    ///
-    /// A connecting client relies on the entry of its previous session, which can end just before the new one is
-    /// created. The connection and the end of the session both call this last, so the later of them sees the gap, and its
-    /// proposal follows the one that removes the old entry.
-    fn log_session_if_missing(&self, client_id: &str) {
-        let session = self.router.upgrade().and_then(|it| it.session(client_id));
-        if session.is_some_and(|session| session.is_stored())
-            && !is_reserved_client_id(client_id)
-            && !self.routing.links.load().is_empty()
-            && let Some(client) = self.directory.client_hash(client_id)
-            && self.directory.session(client).is_none()
-            && let Some(store) = self.store_id()
-        {
-            let begin = Command::BeginSession { client, store };
-            self.metadata.propose_detached(begin);
-        }
-    }
-}
 
 impl ports::Cluster for Node {
     fn forwarder(&self, worker: Option<u16>) -> Box<dyn ports::Forwarder> {
@@ -137,20 +115,8 @@ impl ports::Cluster for Node {
         }
         // The client may have a new session, if its persistent session was replaced by a clean one.
         self.release_if_unused(client_id);
-        let sessions = &self.directory;
-        if is_persistent
-            && let Some(client) = sessions.client_hash(client_id)
-            && !sessions.has_bridge(client)
-            && let Some(session) = sessions.session(client)
-            && self.store_id() == Some(session.store)
-        {
-            // The ended session is forgotten before the metadata log is updated. Otherwise, the client's next session
-            // would be mistaken for the ended one until the update.
-            sessions.hide(client, session);
-            let generation = session.generation;
-            let end = Command::EndSession { client, generation };
-            self.metadata.propose_detached(end);
-            self.log_session_if_missing(client_id);
+        if is_persistent && let Some(client) = self.directory.client_hash(client_id) {
+            self.placer.end_unused_entry(client_id, client);
         }
     }
 
@@ -160,7 +126,6 @@ impl ports::Cluster for Node {
         will: Option<Will>,
         identity: Option<Arc<str>>,
     ) -> Option<Arc<PendingAcks>> {
-        self.log_session_if_missing(client_id);
         self.wills
             .register_will_on_connect(client_id, will, identity)
     }

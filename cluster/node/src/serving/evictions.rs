@@ -131,6 +131,18 @@ async fn end_session(
     // Delays the release of the client ID until other nodes have received the session's will and messages.
     let _guard = node.claims().attaching.begin_eviction(client_id.clone());
     let evicted = router.evict(client_id, dispatch).await;
+    // After the response, the requesting node ends the client's entry, so no newer connection may rely on it.
+    let mut is_entry_needed = false;
+    if eviction.is_forced
+        && eviction.request.is_some()
+        && let Some(client) = node.directory().client_hash(client_id)
+    {
+        // The end of a stored session has already proposed this.
+        if !is_persistent {
+            node.placer().end_unused_entry(client_id, client);
+        }
+        is_entry_needed = node.placer().is_entry_needed(client_id, client);
+    }
     if let Some(acks) = evicted.map_err(|error| error.to_string())? {
         // A node that does not confirm the will in time must not block the client's new connection.
         let _ = timeout(CONFIRMATION_TIMEOUT, acks.wait()).await;
@@ -138,6 +150,9 @@ async fn end_session(
     if let Some(removed) = node.wills().pending_will_removal_acks(client_id) {
         // No timeout: a backup node could otherwise publish the will after the client has connected again.
         removed.wait().await;
+    }
+    if is_entry_needed {
+        return Err("the client has connected to this node again".into());
     }
     if eviction.request.is_some() {
         // After a timeout, the response tells the other node that messages of the client are still queued here.

@@ -18,10 +18,8 @@ use dunlin_connection::{
 };
 use dunlin_meta::NodeId;
 use dunlin_peer::LinkStream;
-use dunlin_router::ports::Cluster;
 use dunlin_service::{Call, Confirmation, RelayedClient, Request, Serial};
 
-use crate::clients::attaching::ClaimGuard;
 use crate::clients::placement::SessionPlacement;
 use crate::names::name_of_node;
 use crate::node::Node;
@@ -49,10 +47,7 @@ impl SessionLocator for ClusterSessionLocator {
                 .map_err(|error| LocateError::Placement(error.into()))?
             {
                 SessionPlacement::Remote(node) => node,
-                SessionPlacement::Local(claimed) => {
-                    let claimed = claimed.map(|it| Box::new(it) as Box<dyn Send>);
-                    return Ok(SessionLocation::Local(claimed));
-                }
+                SessionPlacement::Local(guard) => return Ok(SessionLocation::Local(guard)),
             };
             let call = open_client_relay(&self.0, node, request.client).await;
             let call = call.map_err(|error| LocateError::Unreachable(node.to_string(), error))?;
@@ -88,7 +83,7 @@ impl SessionLocator for ClusterSessionLocator {
 struct FollowerClaim {
     node: Arc<Node>,
     client_id: Box<str>,
-    guard: Option<ClaimGuard>,
+    guard: Option<Box<dyn Send>>,
 }
 
 impl Drop for FollowerClaim {
@@ -106,12 +101,16 @@ async fn locate_following_client(
     request: SessionRequest<'_>,
 ) -> Result<SessionLocation, LocateError> {
     let client_id = request.client_id;
+    // The entry of an ended session would keep the client here.
+    if node.not_ready_reason().is_none()
+        && let Some(client) = node.directory().client_hash(client_id)
+    {
+        node.placer().remove_unused_entry(client_id, client).await;
+    }
     if !node.knows_client(client_id) && wait_for_queued_messages(node, client_id).await {
         node.release_if_unused(client_id);
         return Err(LocateError::Moved);
     }
-    // This is read first, because the search can enter a new session in the metadata log.
-    let was_logged_here = node.is_session_local(client_id) == Some(true);
     let found = node.find_session(request).await;
     let placement = found.map_err(|error| LocateError::Placement(error.into()))?;
     let SessionPlacement::Local(guard) = placement else {
@@ -122,12 +121,6 @@ async fn locate_following_client(
         client_id: client_id.into(),
         guard,
     };
-    // The metadata log keeps the entry of an ended session in memory, and of a client that was refused. The entry would
-    // lead the client here again.
-    if request.clean_start && was_logged_here && !node.has_local_session(client_id) {
-        node.session_ended(&Arc::from(client_id), true);
-        return Err(LocateError::Moved);
-    }
     let claim: Box<dyn Send> = Box::new(claim);
     Ok(SessionLocation::Local(Some(claim)))
 }
