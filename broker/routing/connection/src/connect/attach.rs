@@ -81,6 +81,15 @@ impl ConnectingClient {
         };
         self.record_client(&mut attached, negotiated, principal, grant);
         let session = &attached.session;
+        // A connection that has moved here wasn't placed, so other nodes wouldn't find a new session of it.
+        if continuation.is_some() && attached.state.is_none() {
+            let router = &self.worker.router;
+            let reason = ReasonCode::UnspecifiedError;
+            let message = "the session has ended while it moved to another node";
+            dunlin_router::revoke_if(router, session, reason, message, |_| {
+                Some(Revocation::Session)
+            });
+        }
         self.close_if_no_longer_admitted(session, negotiated, principal, grant);
         let may_acknowledge = self
             .report_presence(
