@@ -13,6 +13,7 @@
 mod connecting;
 mod event;
 mod options;
+mod relay;
 mod requests;
 mod session;
 mod subscribe;

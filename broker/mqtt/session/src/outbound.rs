@@ -136,6 +136,11 @@ impl Outbound {
             .as_ref()
     }
 
+    /// Returns whether an inflight message has this packet ID.
+    pub(crate) fn uses(&self, packet_id: PacketId) -> bool {
+        self.inflight.find(packet_id).is_some()
+    }
+
     /// Returns whether the oldest inflight message has this packet ID.
     pub(crate) fn is_oldest(&self, packet_id: PacketId) -> bool {
         self.inflight.messages.front().map(Inflight::packet_id) == Some(packet_id)
@@ -412,6 +417,17 @@ impl Outbound {
         let taken = entry.delivery.take();
         self.bytes -= taken.as_ref().map_or(0, memory_bytes);
         Ok(taken)
+    }
+
+    /// Processes a successful PUBREC, but sends no PUBREL. Returns whether a QoS 2 message was waiting for it.
+    pub(crate) fn pubrec_without_release(&mut self, packet_id: PacketId) -> bool {
+        let Some(at) = self.inflight.find(packet_id) else {
+            return false;
+        };
+        let unconfirmed = &mut self.inflight.messages[at].delivery;
+        let taken = unconfirmed.take_if(|delivery| delivery.qos == Qos::ExactlyOnce);
+        self.bytes -= taken.as_ref().map_or(0, memory_bytes);
+        taken.is_some()
     }
 
     /// Processes PUBCOMP, which frees the packet ID. Returns whether the ID was in use.

@@ -85,6 +85,21 @@ impl Client {
         message: Message,
         out: &mut Vec<u8>,
     ) -> Result<Option<PacketId>, SendError> {
+        self.publish_with_packet_id(now, message, None, out)
+    }
+
+    /// Like [`Client::publish`], but uses the `chosen` packet ID if there is one. No message may
+    /// [use](Client::uses_packet_id) that ID.
+    ///
+    /// # Errors
+    /// Returns the reason why the message wasn't sent.
+    pub fn publish_with_packet_id(
+        &mut self,
+        now: Now,
+        message: Message,
+        chosen: Option<PacketId>,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<PacketId>, SendError> {
         let (qos, retain) = (message.qos(), message.retain());
         if qos > self.maximum_qos {
             return Err(SendError::QosNotSupported);
@@ -104,7 +119,12 @@ impl Client {
             unchecked: false,
             stored: false,
         };
-        let packet_id = (qos != Qos::AtMostOnce).then(|| self.next_unused_packet_id());
+        if let Some(id) = chosen {
+            debug_assert!(!self.uses_packet_id(id), "the packet ID must be free");
+            self.prefer_packet_id(id);
+        }
+        let packet_id = (qos != Qos::AtMostOnce)
+            .then(|| chosen.unwrap_or_else(|| self.next_unused_packet_id()));
         let before = out.len();
         let (outbound, context) = self.outbound_and_send_context(now.wall);
         let sent = outbound.send(delivery, context, out);
@@ -379,7 +399,7 @@ impl Client {
     }
 
     /// Returns the next packet ID that no message or request uses [MQTT-2.2.1-3].
-    pub(super) fn next_unused_packet_id(&mut self) -> PacketId {
+    pub fn next_unused_packet_id(&mut self) -> PacketId {
         loop {
             let next = self.outbound.next_packet_id();
             if !self.requests.uses(next) {

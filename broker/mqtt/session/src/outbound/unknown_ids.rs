@@ -119,7 +119,7 @@ impl Outbound {
 
     /// Sends a PUBREL for a packet ID that no inflight message uses, in case the peer still holds the ID from a QoS 2
     /// exchange that this side has lost. The ID then counts as in flight until PUBCOMP.
-    fn release(&mut self, id: PacketId, version: Version, out: &mut Vec<u8>) {
+    pub(crate) fn release(&mut self, id: PacketId, version: Version, out: &mut Vec<u8>) {
         self.inflight.reserve(id);
         self.inflight.push(None);
         self.sent += 1;
