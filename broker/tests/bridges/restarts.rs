@@ -1,11 +1,16 @@
 //! Restarts of both brokers while a bridge forwards messages: acknowledged messages are not lost.
 
 use std::collections::HashMap;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::mpsc::channel;
+use std::time::Duration;
 
-use dunlin_codec::{Connect, Property, Qos, Version};
+use dunlin_codec::{Connect, Packet, PacketId, Property, Publish, Qos, Version, encode};
 use dunlin_testkit::{Client, Daemon, LISTENER, Mosquitto, properties};
 
-use super::{CONNECTED, bridge};
+use super::strict_broker::{Reaction, StrictBroker};
+use super::{CONNECTED, bridge, bridged};
 
 /// Number of messages published in each phase of a test.
 const MESSAGES: usize = 200;
@@ -30,7 +35,7 @@ fn subscriber(far: &Mosquitto) -> Client {
 fn drain(client: &mut Client, seen: &mut HashMap<Vec<u8>, usize>, last: &[u8]) {
     loop {
         let frame = client.receive();
-        if let dunlin_codec::Packet::Pubrel(ack) = frame.packet() {
+        if let Packet::Pubrel(ack) = frame.packet() {
             client.pubcomp(ack.packet_id);
             continue;
         }
@@ -100,6 +105,110 @@ fn the_local_broker_crashes() {
             near.start_again();
         });
     }
+}
+
+#[test]
+fn an_outgoing_qos_2_message_is_not_repeated_after_a_crash() {
+    let (has_arrived, arrival) = channel();
+    let (resume, resumed) = channel::<()>();
+    let far = StrictBroker::start(Version::Mqtt5, true, move |packet| {
+        if matches!(packet, Packet::Publish(publish) if publish.payload == b"first") {
+            // Accepts the message only when the bridge can't get the answer.
+            let _ = has_arrived.send(());
+            let _ = resumed.recv();
+        }
+        Reaction::Accept
+    });
+    let mut near = bridged(far.port, "", "{ filter = \"t\", qos = 2 }");
+    near.expect_metric(CONNECTED, 1);
+    // The topic and the mark of the session.
+    near.expect_metric("subscriptions", 2);
+    near.client("here").publish("t", b"first", Qos::ExactlyOnce);
+    let timeout = Duration::from_secs(60);
+    arrival.recv_timeout(timeout).expect("the message");
+    near.crash();
+    drop(resume);
+    near.start_again();
+    near.client("here").publish("t", b"last", Qos::ExactlyOnce);
+    assert_eq!([far.next().0, far.next().0], ["first", "last"]);
+}
+
+/// Reads short packets from a bridge until one starts with this byte. Returns what follows its length.
+fn expect_packet(far: &mut TcpStream, first_byte: u8) -> Vec<u8> {
+    loop {
+        let mut header = [0; 2];
+        far.read_exact(&mut header).expect("a packet");
+        assert!(header[1] < 0x80, "the length has one byte");
+        let mut rest = vec![0; header[1].into()];
+        far.read_exact(&mut rest).expect("a packet");
+        if header[0] == first_byte {
+            return rest;
+        }
+    }
+}
+
+#[test]
+fn an_incoming_qos_2_message_is_not_repeated_after_a_crash() {
+    const CONNECT: u8 = 0x10;
+    const PUBREC: u8 = 0x50;
+    const PUBREL: u8 = 0x62;
+    const PUBCOMP: u8 = 0x70;
+    const SUBSCRIBE: u8 = 0x82;
+    let version = Version::Mqtt311;
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let accept = |has_session: bool| {
+        let (mut far, _) = listener.accept().expect("the bridge");
+        let timeout = Some(Duration::from_secs(60));
+        far.set_read_timeout(timeout).expect("a socket");
+        expect_packet(&mut far, CONNECT);
+        let connack = [0x20, 2, u8::from(has_session), 0];
+        far.write_all(&connack).expect("a socket");
+        far
+    };
+    let publish = |far: &mut TcpStream, payload: &[u8], dup: bool| {
+        let publish = Packet::Publish(Publish {
+            topic: "t",
+            payload,
+            qos: Qos::ExactlyOnce,
+            packet_id: Some(PacketId::MIN),
+            dup,
+            ..Publish::default()
+        });
+        let mut bytes = Vec::new();
+        encode(&publish, version, &mut bytes).expect("a valid packet");
+        far.write_all(&bytes).expect("a socket");
+        if dup {
+            // The SUBACK ends the retransmissions.
+            let id = expect_packet(far, SUBSCRIBE);
+            far.write_all(&[0x90, 3, id[0], id[1], 2])
+                .expect("a socket");
+        }
+        expect_packet(far, PUBREC);
+    };
+    let port = listener.local_addr().expect("an address").port();
+    let topics = "{ filter = \"t\", direction = \"in\", qos = 2 }";
+    let mut near = bridged(port, "protocol_version = \"3.1.1\"", topics);
+    let mut far = accept(false);
+    near.expect_metric(CONNECTED, 1);
+    let (mut reader, _) = Client::resuming(&near, version, "reader");
+    reader.subscribe("t", Qos::AtLeastOnce);
+    reader.disconnect();
+    // The reader's topic and the mark of the bridge's session.
+    near.expect_metric("subscriptions", 2);
+    publish(&mut far, b"first", false);
+    near.crash();
+    near.start_again();
+
+    // The remote broker acts as if the PUBREC was lost.
+    let mut far = accept(true);
+    publish(&mut far, b"first", true);
+    far.write_all(&[PUBREL, 2, 0, 1]).expect("a socket");
+    expect_packet(&mut far, PUBCOMP);
+    publish(&mut far, b"last", false);
+    let (mut reader, _) = Client::resuming(&near, version, "reader");
+    let mut seen = HashMap::new();
+    drain(&mut reader, &mut seen, b"last");
+    assert_eq!(seen[&b"first"[..]], 1);
 }
 
 #[test]

@@ -6,7 +6,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use dunlin_bridge::{LocalBroker, MessageError, PendingCommit, TransitMessage};
-use dunlin_codec::{Connect, Disconnect, Packet, Qos, Version, encode};
+use dunlin_codec::{
+    Connect, Disconnect, Packet, Qos, RetainHandling, SubscriptionOptions, Version, encode,
+};
 use dunlin_config::remote_systems::local_client_id;
 use dunlin_connection::{BRIDGE_CLIENT_ID_PREFIX, is_reserved_client_id};
 use dunlin_metrics::WorkerCounters;
@@ -14,10 +16,13 @@ use dunlin_os::socket::LocalStream;
 use dunlin_plugin_loader::births::SparkplugBirthCache;
 use dunlin_queues::{FeedId, Feeds};
 use dunlin_reconciler::sessions;
-use dunlin_router::{MemoryPressure, Partition, Partitioning, Publication, Router, Session};
+use dunlin_router::{
+    MemoryPressure, Partition, Partitioning, Publication, Router, Session, SubscribeOutcome,
+    SubscribeRequest,
+};
 use dunlin_sdk::sparkplug::LazyBirth;
 use dunlin_session::Message;
-use dunlin_topic::{LEVELS_CEILING, TopicName};
+use dunlin_topic::{LEVELS_CEILING, SubscriptionBuf, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -25,6 +30,9 @@ use crate::internal_connections::Connector;
 
 /// Timeout for ending a session.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
+/// Start of the topic filter that stores [`LocalBroker::relay_mark`]. Release 0.5.0, which doesn't relay QoS 2 exchanges,
+/// removes the subscription like any other that isn't configured.
+const RELAY_MARK_PREFIX: &str = "$bridge/qos-2/";
 
 /// Returns the names of all remote systems that have a session in this broker.
 pub async fn systems_with_sessions(router: &Router) -> Vec<String> {
@@ -187,7 +195,53 @@ impl LocalBroker for SystemSession {
         let session = self.router.session(&self.client_id);
         let filters = session.map(|session| self.router.subscriptions_of(&session));
         let filters = filters.unwrap_or_default().into_iter();
+        let filters = filters.filter(|filter| !filter.as_str().starts_with(RELAY_MARK_PREFIX));
         filters.map(|filter| filter.to_string()).collect()
+    }
+
+    fn relay_mark(&self) -> Option<u64> {
+        let session = self.router.session(&self.client_id)?;
+        let filters = self.router.subscriptions_of(&session);
+        filters.iter().find_map(|filter| {
+            filter
+                .as_str()
+                .strip_prefix(RELAY_MARK_PREFIX)?
+                .parse()
+                .ok()
+        })
+    }
+
+    fn set_relay_mark(&self, mark: Option<u64>) {
+        let Some(session) = self.router.session(&self.client_id) else {
+            return;
+        };
+        for filter in self.router.subscriptions_of(&session) {
+            if filter.as_str().starts_with(RELAY_MARK_PREFIX) {
+                self.router.unsubscribe(&session, &filter, self.counters());
+            }
+        }
+        let Some(mark) = mark else {
+            return;
+        };
+        let filter = format!("{RELAY_MARK_PREFIX}{mark}");
+        // The access rules can't refuse the mark, but apply to each message that somebody publishes on its topic.
+        let request = SubscribeRequest {
+            subscription: SubscriptionBuf::new(filter.as_str())
+                .expect("a number is a valid topic level"),
+            options: SubscriptionOptions {
+                retain_handling: RetainHandling::DoNotSend,
+                ..SubscriptionOptions::default()
+            },
+            identifier: None,
+            unchecked: true,
+        };
+        let outcome = self.router.subscribe(&session, request, self.counters());
+        if matches!(outcome, SubscribeOutcome::LimitReached) {
+            tracing::warn!(
+                client_id = self.client_id.as_str(),
+                "bridge cannot mark its session because limits.subscriptions is reached, so a crash can repeat QoS 2 messages"
+            );
+        }
     }
 
     fn set_accepts_qos_0_and_count_refused(&self, accepts: bool) -> u32 {

@@ -11,8 +11,8 @@
 //!
 //! A message with QoS 1 or 2 is acknowledged to its source only after the destination has accepted it, or after the
 //! bridge has dropped it, for example because it is too large. So none is lost when a broker or this process restarts,
-//! as long as both sessions are kept. QoS 1 messages may be duplicated. QoS 2 messages may be duplicated if this
-//! process ends during an exchange, or if a broker loses the session.
+//! as long as both sessions are kept. QoS 1 messages may be duplicated. `relay.rs` keeps a crash from
+//! duplicating QoS 2 messages.
 //!
 //! Many brokers reject a message or an MQTT feature by closing the connection. `isolation.rs` finds such messages,
 //! `negotiation.rs` finds such parts of CONNECT, and `fallbacks.rs` records which features the bridge does without.
@@ -29,6 +29,7 @@ mod isolation;
 mod negotiation;
 mod outbound;
 mod pipe;
+mod relay;
 mod remote;
 mod send_rules;
 pub(crate) mod settings;

@@ -1,5 +1,7 @@
 //! An established MQTT connection to the local or to a remote broker.
 
+use std::collections::BTreeSet;
+
 use bytes::Buf;
 use dunlin_codec::{
     AckKind, Decoded, Packet, PacketId, PropertiesBuf, Property, Publish, Qos, ReasonCode,
@@ -33,6 +35,10 @@ pub(crate) struct Connection {
     bytes_to_discard: usize,
     /// Subscriptions that were requested on this connection.
     pub subscriptions: PendingSubscriptions,
+    /// Packet IDs of the received PUBREC packets for which the caller sends PUBREL. `None` if the MQTT client does that.
+    pub relayed_pubrecs: Option<Vec<PacketId>>,
+    /// Packet IDs of the received PUBREL packets for which the caller sends PUBCOMP. `None` if the MQTT client does that.
+    pub relayed_pubrels: Option<Vec<PacketId>>,
     /// Number of PUBCOMP packets that must arrive before a message with QoS 1 or 2 can be published. They answer the
     /// PUBREL packets with which [`Connection::send_pubrel_for_all_packet_ids`] frees the packet IDs of a previous
     /// process.
@@ -66,6 +72,8 @@ impl Connection {
             oversized: Vec::new(),
             bytes_to_discard: 0,
             subscriptions: PendingSubscriptions::default(),
+            relayed_pubrecs: None,
+            relayed_pubrels: None,
             pending_releases: 0,
             pings_sent: 0,
             pings_answered: 0,
@@ -118,7 +126,29 @@ impl Connection {
                 self.pending_releases -= 1;
                 continue;
             }
+            if let Packet::Pubrec(ack) = packet
+                && !ack.reason.is_error()
+                && let Some(relayed) = &mut self.relayed_pubrecs
+            {
+                // Mosquitto repeats PUBREC when it resumes a session. A PUBREL in reply would be too early.
+                if self.client.receive_pubrec_without_release(ack.packet_id) {
+                    relayed.push(ack.packet_id);
+                }
+                continue;
+            }
             let output = &mut self.wire.output;
+            if let Packet::Pubrel(ack) = packet
+                && let Some(relayed) = &mut self.relayed_pubrels
+            {
+                relayed.push(ack.packet_id);
+                // The client frees the packet ID, and its PUBCOMP is discarded.
+                let before = output.len();
+                self.client
+                    .receive(now, packet, output)
+                    .map_err(ConnectionError::Violation)?;
+                output.truncate(before);
+                continue;
+            }
             let event = self.client.receive(now, packet, output);
             match event.map_err(ConnectionError::Violation)? {
                 Event::Disconnected(disconnect) => {
@@ -222,28 +252,25 @@ impl Connection {
         self.pending_releases == 0
     }
 
-    /// Releases all packet IDs by sending a PUBREL for each. The broker must answer with PUBCOMP even if an ID is
-    /// unused [MQTT-4.3.3-11].
+    /// Releases all packet IDs except the `inherited` ones, by sending a PUBREL for each. The broker must answer with
+    /// PUBCOMP even if an ID is unused [MQTT-4.3.3-11]. No QoS 2 message may be in flight.
     ///
     /// If a previous process ended during a QoS 2 exchange, the broker still has the message's packet ID. The broker
     /// would take a new message with this ID for a duplicate and drop it. The PUBREL packets and their responses need
     /// half a megabyte. They are normally sent only once per bridge and broker while the process runs, and only if QoS
     /// 2 is used.
-    pub fn send_pubrel_for_all_packet_ids(&mut self) {
-        for id in 1..=u16::MAX {
-            let Some(id) = PacketId::new(id) else {
-                continue;
-            };
-            let output = &mut self.wire.output;
-            encode_ack(
-                AckKind::Pubrel,
-                id,
-                ReasonCode::Success,
-                self.version,
-                output,
-            );
+    pub fn send_pubrel_for_all_packet_ids(&mut self, inherited: &BTreeSet<PacketId>) {
+        let all = (1..=u16::MAX).filter_map(PacketId::new);
+        for id in all.filter(|id| !inherited.contains(id)) {
+            self.send_ack(AckKind::Pubrel, id);
             self.pending_releases += 1;
         }
+    }
+
+    /// Sends a PUBREL or PUBCOMP without the MQTT client.
+    pub fn send_ack(&mut self, kind: AckKind, id: PacketId) {
+        let output = &mut self.wire.output;
+        encode_ack(kind, id, ReasonCode::Success, self.version, output);
     }
 
     /// Subscribes to the topics that are forwarded from this broker. With MQTT 5, `retained` controls whether the

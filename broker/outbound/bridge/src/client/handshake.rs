@@ -1,10 +1,14 @@
 //! The MQTT handshake, from CONNECT to CONNACK.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU16;
+use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Buf;
-use dunlin_codec::{Decoded, MAX_PACKET_SIZE, Packet, Property, Qos, Version, decode, encode};
+use dunlin_codec::{
+    Decoded, MAX_PACKET_SIZE, Packet, PacketId, Property, Qos, Version, decode, encode,
+};
 use dunlin_net::client::{BufferedStream, ReadWrite};
 use dunlin_session::SessionState;
 use dunlin_session::client::{ConnectResponse, Connected, Connecting, Options};
@@ -33,6 +37,10 @@ pub(crate) struct Handshake {
     /// Whether to release packet IDs that a previous process may have left in use, unless this process has already done
     /// so. See [`Connection::send_pubrel_for_all_packet_ids`].
     pub release_packet_ids: bool,
+    /// Packet IDs that aren't released, because this process continues their exchanges.
+    pub inherited_packet_ids: BTreeSet<PacketId>,
+    /// Step that a link runs after it has opened the stream, and before it sends CONNECT.
+    pub before_connect: Option<Pin<Box<dyn Future<Output = ()>>>>,
     /// Whether the connection sends no QoS 1 and 2 messages until [`dunlin_session::Client::unpause`] is called.
     pub starts_paused: bool,
     /// Maximum time from opening the stream until the CONNACK arrives.
@@ -63,6 +71,8 @@ impl Handshake {
             options,
             capabilities,
             release_packet_ids: false,
+            inherited_packet_ids: BTreeSet::new(),
+            before_connect: None,
             starts_paused: false,
             timeout,
         }
@@ -168,7 +178,7 @@ impl Handshake {
 
             let mut connection = Connection::new(wire, client, options, maximum_qos, retain);
             if self.release_packet_ids && resumed && maximum_qos == Qos::ExactlyOnce {
-                connection.send_pubrel_for_all_packet_ids();
+                connection.send_pubrel_for_all_packet_ids(&self.inherited_packet_ids);
             }
             let sequence_numbers = discarded.iter().map(|it| it.message.publisher().get());
             return Ok(Established {

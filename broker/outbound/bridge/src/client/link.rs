@@ -12,7 +12,7 @@ use super::error::{ConnectionError, ConnectionFailure};
 use super::handshake::{Established, Handshake};
 use crate::backoff::{Backoff, RestartDelay};
 
-type Attempt = Pin<Box<dyn Future<Output = Result<Established, ConnectionFailure>> + Send>>;
+type Attempt = Pin<Box<dyn Future<Output = Result<Established, ConnectionFailure>>>>;
 
 enum Stage {
     Disconnected { retry_at: Monotonic },
@@ -90,6 +90,14 @@ impl Link {
     ) {
         handshake.release_packet_ids &= !self.has_released_ids;
         let state = std::mem::take(&mut self.state);
+        let before_connect = handshake.before_connect.take();
+        let open = async move {
+            let stream = open.await;
+            if let Some(step) = before_connect.filter(|_| stream.is_ok()) {
+                step.await;
+            }
+            stream
+        };
         let attempt = async move { handshake.perform(open, state, clock).await };
         self.stage = Stage::Connecting(Box::pin(attempt));
     }

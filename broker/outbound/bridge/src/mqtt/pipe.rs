@@ -5,10 +5,15 @@
 //!     ▲                │                                       │
 //!     └─PUBACK, PUBREC─┴──────────── finished ◀───────PUBACK, PUBCOMP
 //! ```
+//!
+//! The [`Relay`] lets the source have its PUBREC as soon as the destination has sent one.
 
 mod blocking;
 mod publishing;
 mod refusals;
+#[cfg(test)]
+mod relay_tests;
+mod relaying;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +27,7 @@ use foldhash::fast::RandomState;
 
 use self::refusals::Refusals;
 use super::outbound::OutboundMessage;
+use super::relay::Relay;
 use crate::session::intake::Intake;
 use crate::session::policy::IntakePolicy;
 use crate::system::life_cycle::Context;
@@ -48,6 +54,7 @@ pub(super) struct Pipe {
     /// Receiving side. It queues the messages from the source broker, and the dead letters for skipped messages, whose
     /// acknowledgement to the source waits for the dead letter.
     pub intake: Intake,
+    pub relay: Relay,
     /// Messages to publish to the destination broker, in order.
     pending: VecDeque<OutboundMessage>,
     /// Size of the messages in `pending` in bytes.
@@ -71,6 +78,7 @@ impl Pipe {
     pub fn new(context: &Context, from: BrokerSide) -> Self {
         Pipe {
             intake: Intake::new(context, from).without_timestamps(),
+            relay: Relay::default(),
             pending: VecDeque::new(),
             pending_bytes: 0,
             in_flight: HashMap::default(),
@@ -91,6 +99,7 @@ impl Pipe {
         client: &mut Client,
         out: &mut Vec<u8>,
     ) {
+        self.relay.on_publish(&incoming.publish);
         let ahead = self.pending_bytes;
         self.intake.accept(incoming, policy, ahead, client, out);
     }
@@ -99,6 +108,11 @@ impl Pipe {
     pub fn map(&mut self, now: Now, map: &dyn Mapper) {
         for mapped in self.intake.map(now, usize::MAX, map) {
             self.enqueue(now, mapped);
+        }
+        // A reload can add a plugin, whose output doesn't match the exchanges with the source.
+        if !map.is_identity() {
+            self.relay.stop_inheriting();
+            self.exclude_received_from_relay();
         }
     }
 
@@ -149,6 +163,7 @@ impl Pipe {
 
     /// Handles the acknowledgement of a message by the destination broker. Returns `None` if the packet ID is unknown.
     pub fn on_ack(&mut self, now: Now, id: PacketId, reason: ReasonCode) -> Option<PublishAnswer> {
+        self.relay.on_finished(id);
         let mut outbound = self.in_flight.remove(&id)?;
         let latency = now.monotonic - outbound.sent_at;
         self.intake.traffic.record_latency(latency);

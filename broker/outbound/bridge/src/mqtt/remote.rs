@@ -18,6 +18,7 @@ use super::negotiation::Negotiation;
 use super::settings::{BridgeSettings, StartMode};
 use crate::client::capabilities::Capabilities;
 use crate::client::connection::Connection;
+use crate::client::handshake::Handshake;
 use crate::client::link::{Link, LinkEvent};
 use crate::system::life_cycle::{Context, GaveUp};
 use crate::system::status::SystemStatus;
@@ -144,8 +145,14 @@ impl RemoteBroker {
         self.reported_fallbacks
     }
 
-    /// Starts a connection attempt if one is due. `broker_accepts_pubrel` is `false` if the broker rejects PUBREL.
-    pub fn connect_if_due(&mut self, now: Now, topics: &Topics, broker_accepts_pubrel: bool) {
+    /// Starts a connection attempt if one is due. `releases_ids` is set if the broker may hold packet IDs of an earlier process.
+    /// `complete` adds the caller's parts of the handshake.
+    pub fn connect_if_due(
+        &mut self,
+        now: Now,
+        releases_ids: bool,
+        complete: impl FnOnce(&mut Handshake),
+    ) {
         if !self.link.is_connection_attempt_due(now) {
             return;
         }
@@ -156,10 +163,9 @@ impl RemoteBroker {
         let mut handshake = self
             .settings
             .handshake(BrokerSide::Remote, self.capabilities, omitted);
-        handshake.release_packet_ids = broker_accepts_pubrel
-            && !omitted.contains(Feature::Qos2)
-            && topics.uses_exactly_once(BrokerSide::Local);
+        handshake.release_packet_ids = releases_ids && !omitted.contains(Feature::Qos2);
         handshake.starts_paused = true;
+        complete(&mut handshake);
         let (dialer, address) = (Arc::clone(&self.dialer), self.address);
         let open = async move { dialer.dial(address).await };
         self.link.connect(handshake, open, self.clock);

@@ -8,6 +8,7 @@
 //! remote broker. So the two connections can't block each other.
 
 mod notifications;
+mod relaying;
 mod remote_events;
 mod transfer;
 
@@ -50,6 +51,14 @@ pub(super) struct BridgeTask {
     egress: Pipe,
     /// Messages from the remote to the local broker.
     ingress: Pipe,
+    /// Value for [`crate::LocalBroker::set_relay_mark`], which identifies the remote session and the relayed directions.
+    /// `None` if the bridge relays no QoS 2 exchanges.
+    mark: Option<u64>,
+    /// Whether the mark was set since the last new connection.
+    is_marked: bool,
+    /// Whether the last process has relayed with another configuration. The remote broker may wait for its PUBREL packets
+    /// before it delivers messages.
+    has_foreign_mark: bool,
     isolation: RejectedMessageFinder,
     /// Whether the bridge reconnects without backoff, to find out whether a message has ended the last connection.
     is_reconnecting_fast: bool,
@@ -88,6 +97,9 @@ impl BridgeTask {
             remote: RemoteBroker::new(&context, settings.clone(), dialer),
             egress: Pipe::new(&context, BrokerSide::Local),
             ingress: Pipe::new(&context, BrokerSide::Remote),
+            mark: None,
+            is_marked: false,
+            has_foreign_mark: false,
             isolation: RejectedMessageFinder::new(
                 Duration::from_secs(settings.keep_alive.into()),
                 settings.notification_topic(),
@@ -102,6 +114,7 @@ impl BridgeTask {
             settings,
             context,
         };
+        task.start_relaying();
         task.notify(false);
         task
     }
@@ -109,10 +122,14 @@ impl BridgeTask {
     /// Opens connections that are due, and closes the remote connection of an idle bridge that connects on demand.
     fn manage_connections(&mut self, now: Now) {
         let (settings, topics) = (&self.settings, &self.topics);
+        let relays = self.mark.is_some();
         self.local.connect_if_due(now, || {
             let mut handshake =
                 settings.handshake(BrokerSide::Local, Capabilities::ALL, Features::NONE);
             handshake.release_packet_ids = topics.uses_exactly_once(BrokerSide::Remote);
+            self.ingress
+                .relay
+                .prepare_handshake(&mut handshake, &self.context.broker, relays);
             handshake
         });
         if let StartMode::Lazy { threshold, .. } = self.settings.start {
@@ -123,11 +140,15 @@ impl BridgeTask {
                 self.disconnect_idle();
             }
         }
-        // Connect to the remote broker only while the local broker is connected. In a cluster, another node runs the
-        // bridge if this node can't serve clients.
-        if self.local.is_up() {
-            let may_release = !self.isolation.rejects_pubrel();
-            self.remote.connect_if_due(now, &self.topics, may_release);
+        if self.may_connect_to_remote() {
+            let may_hold_ids =
+                self.has_foreign_mark || self.topics.uses_exactly_once(BrokerSide::Local);
+            let releases_ids = may_hold_ids && !self.isolation.rejects_pubrel();
+            self.remote.connect_if_due(now, releases_ids, |handshake| {
+                self.egress
+                    .relay
+                    .prepare_handshake(handshake, &self.context.broker, relays);
+            });
         }
         self.remote.probe_if_due(now);
     }
@@ -135,7 +156,10 @@ impl BridgeTask {
     fn on_local_event(&mut self, now: Now, event: LinkEvent) {
         match event {
             LinkEvent::Connected(established) => self.on_local_connected(now, *established),
-            LinkEvent::Failed(failure) => self.local.on_failed(now, failure),
+            LinkEvent::Failed(failure) => {
+                self.egress.relay.source_failed(&failure.error);
+                self.local.on_failed(now, failure);
+            }
             LinkEvent::Ready => {
                 if let Err(error) = self.receive(BrokerSide::Local, now) {
                     self.on_local_lost(now, error);
@@ -147,10 +171,11 @@ impl BridgeTask {
 
     fn on_local_connected(&mut self, now: Now, established: Established) {
         let Established {
-            connection,
+            mut connection,
             resumed,
             too_large,
         } = established;
+        self.relay_on(BrokerSide::Local, &mut connection);
         self.egress
             .intake
             .acknowledgements
@@ -246,7 +271,7 @@ impl BridgeTask {
     fn deadlines(&self) -> [Option<Monotonic>; 6] {
         let reads_remote = self.should_read_remote();
         let is_running = !self.is_stopping;
-        let connects = self.local.is_up() && is_running;
+        let connects = self.may_connect_to_remote() && is_running;
         let (is_local_up, remote) = (self.local.is_up(), self.remote.link.connection_ref());
         [
             self.egress
@@ -330,12 +355,14 @@ impl Task for BridgeTask {
     }
 
     fn is_drained(&self) -> bool {
-        let waits = |is_up: bool, pipe: &Pipe| is_up && pipe.in_flight() > 0;
+        let is_local_up = self.local.is_up();
+        let is_remote_up = self.remote.is_up();
         let has_dead_letters = |pipe: &Pipe| !pipe.intake.dead_letters.is_empty();
         let has_dead_letters = has_dead_letters(&self.egress) || has_dead_letters(&self.ingress);
         let waits_for_local =
-            waits(self.local.is_up(), &self.ingress) || self.local.is_up() && has_dead_letters;
-        !waits(self.remote.is_up(), &self.egress) && !waits_for_local
+            is_local_up && (has_dead_letters || self.ingress.can_complete_message(is_remote_up));
+        let waits_for_remote = is_remote_up && self.egress.can_complete_message(is_local_up);
+        !waits_for_remote && !waits_for_local
     }
 
     async fn disconnect(mut self) {

@@ -315,6 +315,11 @@ impl Intake {
         self.acknowledgements.finish(origin);
     }
 
+    /// Returns the highest [`MessageOrigin::number`] so far.
+    pub fn last_number(&self) -> u64 {
+        self.last_number
+    }
+
     /// Returns the number of messages queued for the mapper plugin.
     pub fn queued(&self) -> usize {
         self.queue.len()

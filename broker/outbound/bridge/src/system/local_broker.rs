@@ -39,6 +39,15 @@ pub trait LocalBroker: Send + Sync {
         Vec::new()
     }
 
+    /// Returns the mark with which the last run of a bridge has stated that its QoS 2 exchanges can be continued.
+    fn relay_mark(&self) -> Option<u64> {
+        None
+    }
+
+    /// Replaces or removes the [mark](LocalBroker::relay_mark) in the session. The change is durable after the next
+    /// [`LocalBroker::commit`].
+    fn set_relay_mark(&self, _mark: Option<u64>) {}
+
     /// Sets whether the local broker queues new QoS 0 messages for the session or refuses them. Returns the number of
     /// QoS 0 messages that the broker has refused since the last call. The default implementation does nothing, so
     /// undeliverable QoS 0 messages then take up queue space that QoS 1 and 2 messages need.

@@ -85,7 +85,12 @@ impl Pipe {
             is_destination_connected && now - it.sent_at.max(self.connected_at) >= ANSWER_TIMEOUT
         };
         let waiting = self.pending.iter().chain(&self.deferred).filter(has_failed);
-        let in_flight = self.in_flight.values();
+        // The destination has accepted the held messages, which only wait for the source.
+        let in_flight = self
+            .in_flight
+            .iter()
+            .filter(|(id, _)| !self.relay.held().contains(*id));
+        let in_flight = in_flight.map(|(_, outbound)| outbound);
         let failed = waiting.chain(in_flight.filter(|it| has_failed(it) || is_overdue(it)));
         let oldest = failed
             .filter(|it| it.needs_outcome_recorded())

@@ -11,6 +11,9 @@ use crate::mqtt::isolation::Admission;
 use crate::mqtt::outbound::{OutboundMessage, packet_bytes};
 use crate::mqtt::send_rules::SendRules;
 
+/// DUP flag in the first byte of a PUBLISH packet.
+const DUP_FLAG: u8 = 0x08;
+
 impl Pipe {
     /// Publishes queued messages until the destination broker accepts no more.
     pub fn publish_pending(&mut self, now: Now, to: &mut Connection, mut rules: SendRules<'_>) {
@@ -21,6 +24,7 @@ impl Pipe {
         if to.client.is_paused() && !self.retransmit(now, to, &mut rules) {
             return;
         }
+        self.relay.release_stale_ids(to);
         while let Some(outbound) = self.pending.front() {
             let above_0 = outbound.qos(to) != Qos::AtMostOnce;
             let topic = outbound.message.topic_bytes();
@@ -35,6 +39,10 @@ impl Pipe {
                 continue;
             }
             if (above_0 && to.send_quota() == 0) || !to.wire.has_room() {
+                return;
+            }
+            let relayed_id = self.relay.packet_id(outbound.origin, outbound.qos(to));
+            if relayed_id.is_some_and(|id| !self.relay.is_free(id, &to.client)) {
                 return;
             }
             let admission = rules.decide_whether_to_send(now, outbound, to);
@@ -68,9 +76,15 @@ impl Pipe {
         rules: &mut SendRules<'_>,
     ) {
         let message = outbound.adapted(to, omitted, &mut self.scratch);
+        let relayed_id = self.relay.packet_id(outbound.origin, message.qos());
+        if relayed_id.is_none() {
+            self.relay.skip_uncertain_ids(&mut to.client);
+        }
+        let start = to.wire.output.len();
         let fits = |most: u32| packet_bytes(&message, to) <= most as usize;
         let sent = if rules.largest.is_none_or(fits) {
-            to.client.publish(now, message, &mut to.wire.output)
+            to.client
+                .publish_with_packet_id(now, message, relayed_id, &mut to.wire.output)
         } else {
             Err(SendError::TooLarge)
         };
@@ -79,6 +93,10 @@ impl Pipe {
         }
         match sent {
             Ok(Some(id)) => {
+                if relayed_id.is_some() && self.relay.on_sent(id) {
+                    // Some brokers only recognize a retransmission by this flag [MQTT-3.3.1-1].
+                    to.wire.output[start] |= DUP_FLAG;
+                }
                 outbound.sent_at = now.monotonic;
                 self.in_flight.insert(id, outbound);
             }

@@ -12,7 +12,7 @@ use crate::client::handshake::Handshake;
 use crate::mqtt::send_rules::SendRules;
 
 /// Returns an MQTT connection that the broker has accepted.
-async fn connection() -> Connection {
+pub(super) async fn connection() -> Connection {
     let (near, mut far) = duplex(1024);
     far.write_all(&[0x20, 3, 0, 0, 0]).await.unwrap();
     let handshake = Handshake::new(Options::default(), Capabilities::ALL, 10, RETRY_DELAY);

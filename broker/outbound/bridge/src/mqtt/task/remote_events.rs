@@ -25,6 +25,7 @@ impl BridgeTask {
             }
             LinkEvent::Failed(failure) => {
                 self.isolation.on_connect_failed();
+                self.ingress.relay.source_failed(&failure.error);
                 self.on_remote_failed(now, failure)
             }
             LinkEvent::Ready => match self.receive(BrokerSide::Remote, now) {
@@ -41,6 +42,7 @@ impl BridgeTask {
             resumed,
             too_large,
         } = established;
+        self.relay_on(BrokerSide::Remote, &mut connection);
         self.ingress
             .intake
             .acknowledgements

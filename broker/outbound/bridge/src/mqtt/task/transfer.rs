@@ -69,10 +69,15 @@ impl BridgeTask {
             }
             _ => {}
         };
-        let result = match side {
-            BrokerSide::Local => self.local.link.receive(now, handle_event),
-            BrokerSide::Remote => self.remote.link.receive(now, handle_event),
+        let link = match side {
+            BrokerSide::Local => &mut self.local.link,
+            BrokerSide::Remote => &mut self.remote.link,
         };
+        let result = link.receive(now, handle_event);
+        if let Some(connection) = link.connection() {
+            outgoing.relay.receive_pubrels(connection);
+            incoming.receive_pubrecs(connection);
+        }
         if refuses_status {
             self.remote.fall_back(now, Feature::Status.into());
         }
@@ -134,6 +139,7 @@ impl BridgeTask {
         let map = &*self.context.map;
         self.egress.map(now, map);
         self.ingress.map(now, map);
+        self.relay_exchanges();
         if !self.is_stopping {
             self.publish_to_remote(now);
             // Dead letters come first, so that incoming messages can't use up the send quota.
