@@ -35,7 +35,7 @@ pub struct Settings {
 
 impl Settings {
     pub fn random(rng: &mut Rng, features: Features) -> Self {
-        let (copies, min_copies) = if rng.one_in(2) {
+        let (copies, min_copies) = if features.has_default_settings || rng.one_in(4) {
             (3, None)
         } else {
             rng.pick(&[
@@ -61,6 +61,11 @@ impl Settings {
             // Ten padded messages would exceed the whole disk budget, or the window of a link.
             padding_bytes = 0;
         }
+        let takeover_seconds = if features.has_default_settings {
+            1
+        } else {
+            rng.pick(&[1, 1, 5])
+        };
         Settings {
             replication: ReplicationSettings {
                 copies,
@@ -68,7 +73,7 @@ impl Settings {
                 rebuild_after: Duration::from_secs(60),
                 syncs: true,
             },
-            takeover: Duration::from_secs(rng.pick(&[1, 1, 1, 5])),
+            takeover: Duration::from_secs(takeover_seconds),
             segment_bytes,
             load_time_per_mib: Duration::from_millis(load_millis),
             padding_bytes,

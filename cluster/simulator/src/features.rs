@@ -30,6 +30,8 @@ pub const SLOW_LINK_BYTES_PER_SECOND: u32 = 4 << 20;
 /// Features that a run uses in addition to sessions, wills, retained messages and a shared subscription.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Features {
+    /// Whether replication, takeover, leases, limits and windows have the server's defaults.
+    pub has_default_settings: bool,
     /// Whether all nodes declare a queue and a stream for jobs.
     pub has_feeds: bool,
     /// Number of partitions of all queues and streams, if they have partitions.
@@ -66,12 +68,14 @@ impl Features {
     pub fn of_seed(seed: u64) -> Self {
         let mut rng = Rng::new(seed.rotate_left(24));
         let mut features = Features {
+            // Not random, so that each range of seeds has its half.
+            has_default_settings: seed.is_multiple_of(2),
             has_feeds: rng.one_in(2),
             partitions: rng.one_in(3).then(|| rng.pick(&[2, 3, 5])),
             small_feed_bytes: rng.one_in(2).then(|| rng.pick(&[2, 4, 16]) << 10),
             has_presence: rng.one_in(4),
             has_tenants: rng.one_in(4),
-            has_quotas: rng.one_in(4),
+            has_quotas: rng.one_in(2),
             has_backups: rng.one_in(4),
             has_removals: rng.one_in(4),
             has_bad_hardware: rng.one_in(2),
@@ -80,8 +84,13 @@ impl Features {
             is_restored: rng.one_in(3),
             has_tenant_deletion: rng.one_in(6),
             has_partly_loaded_stores: rng.one_in(2),
-            has_flood: rng.one_in(6),
+            has_flood: rng.one_in(2),
         };
+        if features.has_default_settings {
+            features.small_feed_bytes = None;
+            features.has_quotas = false;
+            features.has_flood = false;
+        }
         // A flood would exceed the small disk budget many times.
         if features.has_quotas {
             features.has_flood = false;

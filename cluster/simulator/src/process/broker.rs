@@ -38,7 +38,11 @@ use crate::features::{DISK_BUDGET_BYTES, QUOTA_BYTES, TENANTS};
 use crate::machine::host::SimulatedHost;
 use crate::machine::{Loader, Machine};
 
-/// Values of `cluster.lease`. Each process has one of them, so leases differ between nodes and change with restarts.
+/// The server's default for `cluster.lease`.
+const DEFAULT_LEASE: Duration = Duration::from_secs(5);
+
+/// Values of `cluster.lease` in runs without default settings. Each process has one of them, so leases differ
+/// between nodes and change with restarts.
 const LEASES: [Duration; 4] = [
     Duration::from_secs(3),
     Duration::from_secs(5),
@@ -244,6 +248,11 @@ impl Broker {
             .as_ref()
             .is_some_and(|store| !store.damaged_files().is_empty());
         let checks_store = is_unchecked || is_damaged || role == Role::Copier(None);
+        let lease = if features.has_default_settings {
+            DEFAULT_LEASE
+        } else {
+            LEASES[process as usize % LEASES.len()]
+        };
         let builder = NodeBuilder {
             checks_store,
             info: disks.info,
@@ -252,7 +261,7 @@ impl Broker {
             known_members: disks.members,
             credentials: CREDENTIALS.clone(),
             threads: 2,
-            lease: LEASES[process as usize % LEASES.len()],
+            lease,
             router: router.clone(),
             clock,
             transport,
