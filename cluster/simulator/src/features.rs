@@ -3,6 +3,7 @@
 use dunlin_router::CreditWindows;
 
 use crate::bug::Bug;
+use crate::incidents::MachineIndex;
 use crate::rng::Rng;
 
 /// Names of the tenants, and of their listeners.
@@ -26,6 +27,11 @@ pub const QUOTA_BYTES: [u64; TENANTS.len()] = [96 << 10, 32 << 10];
 
 /// Bandwidth for messages between two nodes in runs with a flood.
 pub const SLOW_LINK_BYTES_PER_SECOND: u32 = 4 << 20;
+
+/// The machine that is sometimes silent in runs with silences, and the machine whose messages for it are checked.
+/// Neither is the first leader, whose failure would often end the leases of the others.
+pub const SILENT_MACHINE: MachineIndex = 2;
+pub const QUEUEING_MACHINE: MachineIndex = 1;
 
 /// Features that a run uses in addition to sessions, wills, retained messages and a shared subscription.
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,6 +67,8 @@ pub struct Features {
     pub has_partly_loaded_stores: bool,
     /// Whether links are slow, their windows are small, and some publishers are faster.
     pub has_flood: bool,
+    /// Whether [`SILENT_MACHINE`] has subscribers that expect each message once, and half of the faults make it silent.
+    pub has_silences: bool,
 }
 
 impl Features {
@@ -85,14 +93,16 @@ impl Features {
             has_tenant_deletion: rng.one_in(6),
             has_partly_loaded_stores: rng.one_in(2),
             has_flood: rng.one_in(2),
+            has_silences: rng.one_in(3),
         };
         if features.has_default_settings {
             features.small_feed_bytes = None;
             features.has_quotas = false;
             features.has_flood = false;
         }
-        // A flood would exceed the small disk budget many times.
+        // A flood would exceed the small disk budget many times, and the checks of silences excuse no drops.
         if features.has_quotas {
+            features.has_silences = false;
             features.has_flood = false;
         }
         features

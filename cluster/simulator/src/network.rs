@@ -195,6 +195,12 @@ impl Network {
         self.state.lock().bulk_stalled_until.insert(machine, until);
     }
 
+    /// Holds back what machine `from` sends to machine `to` before `until` on streams without bulk data.
+    pub fn stall_streams(&self, from: MachineIndex, to: MachineIndex, until: SimTime) {
+        let mut state = self.state.lock();
+        state.streams_stalled_until.insert((from, to), until);
+    }
+
     /// Breaks the link between two nodes. Frames in flight may be lost.
     pub fn break_link(&self, one: NodeId, other: NodeId) {
         self.state.lock().end_link(one, other, Duration::ZERO);

@@ -159,6 +159,19 @@ impl Cluster {
         self.log(|| format!("replication from machine {index} stalled until {until:.3?}"));
     }
 
+    /// Stalls the streams without bulk data from one machine to another, as a long backlog would. They carry the queued
+    /// messages.
+    pub fn stall_streams(&mut self, from: MachineIndex, to: MachineIndex, until: SimTime) {
+        self.network.stall_streams(from, to, until);
+        for index in [from, to] {
+            let machine = &mut self.machines[index];
+            machine.stalled_until = machine.stalled_until.max(until);
+            machine.update_health(self.now);
+            self.record_fault(index);
+        }
+        self.log(|| format!("streams from machine {from} to {to} stalled until {until:.3?}"));
+    }
+
     /// Leaves only `free_bytes` on the disk of a machine, or frees the disk if it is `None`.
     pub fn set_free_space(&mut self, index: MachineIndex, free_bytes: Option<u64>) {
         let machine = &mut self.machines[index];

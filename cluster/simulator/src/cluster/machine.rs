@@ -28,7 +28,7 @@ pub struct MachineState {
     pub(super) is_slow: bool,
     /// Logs that were damaged on this machine, until all their current copies are intact.
     pub damaged: BTreeSet<LogId>,
-    /// Time until which the machine's replication streams are stalled.
+    /// Time until which streams from or to the machine are stalled.
     pub(super) stalled_until: SimTime,
     /// Since when the machine has had no fault and no process has started. `SimTime::MAX` while its disk has a fault.
     pub healthy_since: SimTime,

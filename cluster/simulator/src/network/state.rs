@@ -54,6 +54,8 @@ pub struct NetworkState {
     pub paused: BTreeSet<MachineIndex>,
     /// For each machine, the time before which none of the bulk data that it sends arrives.
     pub bulk_stalled_until: BTreeMap<MachineIndex, SimTime>,
+    /// For a sending and a receiving machine, the time before which nothing arrives on their streams without bulk data.
+    pub streams_stalled_until: BTreeMap<(MachineIndex, MachineIndex), SimTime>,
     /// Pairs of nodes with a link or an attempt to establish one. The lower ID comes first.
     pub linked: BTreeSet<Direction>,
     /// Scheduled events, ordered by time, then by the order in which they were scheduled.
@@ -169,6 +171,7 @@ impl NetworkState {
             blocked: BTreeSet::new(),
             paused: BTreeSet::new(),
             bulk_stalled_until: BTreeMap::new(),
+            streams_stalled_until: BTreeMap::new(),
             linked: BTreeSet::new(),
             events: BTreeMap::new(),
             events_scheduled: 0,
@@ -245,8 +248,13 @@ impl NetworkState {
         let transfer_time = Duration::from_secs(bulk_bytes.unwrap_or(0) as u64)
             / self.conditions.bulk_bytes_per_second;
         let delay = self.rng.delay(self.conditions.delay);
-        let machine = bulk_bytes.and_then(|_| self.machines.get(&direction.0));
-        let stalled_until = machine.and_then(|it| self.bulk_stalled_until.get(it));
+        let stalled_until = if bulk_bytes.is_some() {
+            let machine = self.machines.get(&direction.0);
+            machine.and_then(|machine| self.bulk_stalled_until.get(machine))
+        } else {
+            let machines = self.machines_of(direction);
+            machines.and_then(|machines| self.streams_stalled_until.get(&machines))
+        };
         let earliest = self.now.max(stalled_until.copied().unwrap_or_default()) + delay;
         let (last, _) = self
             .direction_state(direction)

@@ -6,6 +6,7 @@ use dunlin_meta::StoreId;
 
 use crate::cluster::LogId;
 use crate::environment::{COPY_REQUESTED, REPLICA_STREAM_OPENED, StoreMoveStep};
+use crate::features::{QUEUEING_MACHINE, SILENT_MACHINE};
 use crate::incidents::MachineIndex;
 use crate::machine::{ClockError, DISK_RESERVE_BYTES};
 use crate::rng::Rng;
@@ -21,6 +22,12 @@ const FAILOVER_STEPS_THAT_USE_OUTDATED_REPLICA: [&str; 2] = [
     "outdated replicas trimmed",
     "stores returned without catching up",
 ];
+
+/// Minimum length of a silence. Other nodes start to queue after 2 s, and links end after 4 s. The repair can come a
+/// second late.
+const SILENCE: Duration = Duration::from_millis(2_800);
+/// Time after [`SILENCE`] in which the queued messages don't arrive yet.
+const CATCH_UP_TIME: Duration = Duration::from_millis(2_500);
 
 /// The faults of a simulation run.
 pub struct Faults {
@@ -156,6 +163,7 @@ impl Faults {
             Fault::LostMachine => self.lose_machine(world, node),
             Fault::SuspendedFollower => self.pause_follower(world, node),
             Fault::StalledReplication => self.stall_replication(world, node),
+            Fault::Silence => self.silence(world),
             Fault::Damage(kind) => self.damage_disk(world, node, kind),
             Fault::SlowDisk => {
                 for machine in hardware::slow_down_disks(world, node) {
@@ -367,6 +375,24 @@ impl Faults {
             let at = now + Duration::from_millis(world.rng.below(800 + millis));
             let lost = world.rng.pick(&machines);
             self.repairs.push((at, Repair::Lose(lost)));
+        }
+    }
+
+    /// Suspends a node until others queue their messages for it, and then lets it catch up slowly with one of them.
+    /// Sometimes crashes that sender, so that another process sends its queue.
+    fn silence(&mut self, world: &mut World) {
+        let cluster = &mut world.cluster;
+        if !cluster.nodes[SILENT_MACHINE].is_running() {
+            return;
+        }
+        world.checker.counts.add("silences");
+        let until = cluster.now + SILENCE;
+        cluster.pause(SILENT_MACHINE, false);
+        cluster.stall_streams(QUEUEING_MACHINE, SILENT_MACHINE, until + CATCH_UP_TIME);
+        self.repairs.push((until, Repair::Resume(SILENT_MACHINE)));
+        if world.rng.one_in(4) {
+            world.checker.counts.add("silences that end with a crash");
+            self.repairs.push((until, Repair::Crash(QUEUEING_MACHINE)));
         }
     }
 

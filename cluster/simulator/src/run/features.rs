@@ -1,4 +1,5 @@
-//! Uses and checks client events, tenants, quotas, managed users, plugins, floods, backups and the removal of nodes, in the runs that have them.
+//! Uses and checks client events, tenants, quotas, managed users, plugins, floods, silences, backups and the removal of
+//! nodes, in the runs that have them.
 
 mod access;
 mod backups;
@@ -11,7 +12,9 @@ mod modest_tenant;
 mod pair;
 mod presence;
 mod removals;
+mod resubscriber;
 mod roaming;
+mod silence;
 mod workload;
 
 use std::sync::Arc;
@@ -33,6 +36,8 @@ use modest_tenant::TenantWithinQuota;
 use pair::PublisherSubscriberPair;
 use presence::Presence;
 use removals::Removals;
+use resubscriber::Resubscriber;
+use silence::SilentSubscribers;
 use workload::Workload;
 
 /// Version of the catalog in the backup from which some runs start.
@@ -78,6 +83,10 @@ impl Workloads {
         }
         if features.has_flood {
             all.push(Box::new(Flood::new()));
+        }
+        if features.has_silences {
+            all.push(Box::new(SilentSubscribers::new()));
+            all.push(Box::new(Resubscriber::new()));
         }
         let rng = Rng::new(seed.rotate_left(28));
         Workloads { all, rng }

@@ -16,6 +16,7 @@ pub enum Fault {
     SuspendedFollower,
     StalledReplication,
     BrokenLink,
+    Silence,
     Damage(DamageKind),
     SlowDisk,
     ClockStep,

@@ -22,13 +22,16 @@ pub struct Scenario {
 
 impl Scenario {
     pub fn random(rng: &mut Rng, features: Features) -> Self {
-        let mix = if rng.one_in(8) {
+        let mut mix = if rng.one_in(8) {
             Vec::new()
         } else if features.has_bad_hardware {
             mix::random_mix(rng)
         } else {
             mix::BASIC_FAULTS.to_vec()
         };
+        if features.has_silences {
+            mix.resize(2 * mix.len(), Fault::Silence);
+        }
         Scenario {
             machines: rng.pick(&[3, 3, 3, 4, 5, 7]),
             settings: Settings::random(rng, features),

@@ -277,6 +277,15 @@ impl World {
         self.rollbacks.push(rollback);
     }
 
+    /// Returns whether any store has continued from an outdated replica since `time`, or in a disruption that lasted
+    /// until then.
+    pub fn may_be_rolled_back(&self, time: SimTime) -> bool {
+        let incidents = &self.cluster.incidents;
+        let mut rollbacks = self.rollbacks.iter();
+        // `since` is `GRACE_TIME` before the first incident of the disruption.
+        rollbacks.any(|rollback| incidents.settled_after(rollback.since) >= time)
+    }
+
     /// Records the stores that currently have each session.
     pub fn locate_sessions(&mut self) {
         let processes = self

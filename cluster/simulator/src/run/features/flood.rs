@@ -90,9 +90,9 @@ impl Flood {
 
 impl Workload for Flood {
     fn random_action(&mut self, world: &mut World, rng: &mut Rng) {
-        connect(&mut self.subscriber, world, SUBSCRIBER_MACHINE);
+        self.subscriber.reconnect_to(world, SUBSCRIBER_MACHINE);
         for client in self.publishers.iter_mut().chain([&mut self.bystander]) {
-            connect(client, world, PUBLISHER_MACHINE);
+            client.reconnect_to(world, PUBLISHER_MACHINE);
         }
         if self.floods == MAX_FLOODS || self.is_active() || !rng.one_in(40) {
             return;
@@ -128,12 +128,6 @@ impl Workload for Flood {
     fn reason_not_yet_recovered(&self, _: &World) -> Option<String> {
         let is_waiting = self.is_active() || self.bystander.is_waiting();
         is_waiting.then(|| "a publisher of the flood waits for an acknowledgement".into())
-    }
-}
-
-fn connect(client: &mut RoamingClient, world: &World, machine: MachineIndex) {
-    if client.is_offline() && world.is_ready(machine) {
-        client.connect_to(world, machine);
     }
 }
 

@@ -66,6 +66,11 @@ impl RoamingClient {
     /// Tries to connect if the client is offline.
     pub fn reconnect(&mut self, world: &World, rng: &mut Rng) {
         let node = rng.below(world.max_members as u64) as usize;
+        self.reconnect_to(world, node);
+    }
+
+    /// Tries to connect to one node if the client is offline.
+    pub fn reconnect_to(&mut self, world: &World, node: MachineIndex) {
         if self.is_offline() && world.is_ready(node) {
             self.connect_to(world, node);
         }
