@@ -29,8 +29,6 @@ pub(crate) struct FeedsState {
     /// Feeds that have lost their definition while this process ran. It only grows by feeds in `followed`, and each
     /// declaration drops those that have left.
     removed: Mutex<BTreeSet<FeedId>>,
-    /// Feeds that the history of the managed settings lists as removed, which bounds their number.
-    pruned: Mutex<BTreeSet<FeedId>>,
     /// Definitions with the partitionings of their stored messages.
     catalog: ArcSwap<Catalog>,
     router: OnceLock<Weak<Router>>,
@@ -69,7 +67,6 @@ impl Default for Feeds {
         Feeds(Arc::new(FeedsState {
             requested: Mutex::default(),
             removed: Mutex::default(),
-            pruned: Mutex::default(),
             catalog: ArcSwap::default(),
             router: OnceLock::new(),
             memory: OnceLock::new(),
@@ -123,16 +120,9 @@ impl Feeds {
         self.apply_stored_partitionings();
     }
 
-    /// Replaces the feeds that operators are known to have removed, possibly before this process started.
-    pub fn set_pruned(&self, pruned: BTreeSet<FeedId>) {
-        *self.0.pruned.lock() = pruned;
-    }
-
-    /// Returns whether the definition of a queue, stream or partition is known to have been removed.
+    /// Returns whether this process has had a definition of a queue, stream or partition, which was then removed.
     pub(crate) fn was_removed(&self, id: &FeedId) -> bool {
-        let id = id.whole();
-        let is_pruned = self.0.pruned.lock().contains(&id);
-        is_pruned || self.0.removed.lock().contains(&id)
+        self.0.removed.lock().contains(&id.whole())
     }
 
     /// Sets the router in which stored partitions are looked up.

@@ -249,8 +249,8 @@ impl<P: Placement> Host<P> {
         let mut is_logged = false;
         while self.definition().is_none() && !self.session.has_ended() {
             let is_permanent = self.context.placement.is_permanent_session_owner().await;
-            // Unless its removal is known, a feed in a failover instance may be in the configuration file of the failed
-            // node, and must then miss no message.
+            // A feed that a failover instance has never known may be in the configuration file of the failed node, and
+            // must then miss no message.
             if is_permanent || self.context.feeds.was_removed(&self.id) {
                 self.set_topics(&[]).await;
                 let FeedStatus {

@@ -190,10 +190,10 @@ fn apply_catalog(
     bridges: &Rc<RefCell<Bridges>>,
     feeds: &Rc<Declarations>,
 ) {
-    let stored = store.current();
+    let stored = store.current().feeds();
     if store.is_writable() {
-        feeds.set_managed(&stored);
-    } else if !stored.feeds().is_empty() {
+        feeds.set_managed(stored);
+    } else if !stored.is_empty() {
         tracing::warn!(
             "ignoring the queues and streams in access.json, because they need store = \"disk\""
         );
@@ -202,9 +202,8 @@ fn apply_catalog(
     let bridges = Rc::downgrade(bridges);
     let feeds = feeds.clone();
     store.observe(move |update| {
-        // The history of the settings can list the removal of a feed that this process has never had.
-        if update.changed.contains(Kind::Feed) || update.changed.contains(Kind::Settings) {
-            feeds.set_managed(update.catalog);
+        if update.changed.contains(Kind::Feed) {
+            feeds.set_managed(update.catalog.feeds());
         }
         if let (Some(access), Some(listeners), Some(bridges)) =
             (update.access, listeners.upgrade(), bridges.upgrade())

@@ -1,7 +1,7 @@
 //! Queues and streams. `queue/NAME` or `stream/NAME` has the [`FeedSettings`]. After a deletion, the same key with the
 //! prefix `deleted/` has the version of the catalog that deleted it, until its messages are gone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dunlin_config::parse_feed;
@@ -51,18 +51,6 @@ impl Catalog {
 
     pub fn feed(&self, id: &FeedId) -> Option<Definition> {
         parse_feed(id, &self.feed_settings(id)?).ok()
-    }
-
-    /// Returns the undeclared queues and streams that a recent version of the settings has removed.
-    pub fn pruned_feeds(&self) -> BTreeSet<FeedId> {
-        let history = self.settings();
-        let revisions = history.revisions().iter();
-        revisions
-            .flat_map(|revision| &revision.objects.feeds)
-            .filter(|(_, change)| change.after.is_none())
-            .filter_map(|(key, _)| parse_key(key))
-            .filter(|id| !self.has_feed(id))
-            .collect()
     }
 
     /// Returns the definitions of the valid queues and streams.

@@ -452,19 +452,6 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_queue_is_known_until_it_is_declared_again() {
-        let declared = apply_as_version(&Catalog::default(), &wanted(Merge, QUEUE));
-        assert!(declared.pruned_feeds().is_empty());
-        let pruned = apply_as_version(&declared, &wanted(Prune, "queues = []"));
-        assert_eq!(
-            pruned.pruned_feeds(),
-            BTreeSet::from_iter(declared.feed_ids())
-        );
-        let again = apply(&pruned, &wanted(Merge, QUEUE));
-        assert!(again.pruned_feeds().is_empty());
-    }
-
-    #[test]
     fn a_queue_can_move_into_the_configuration_file() {
         let base = apply(&Catalog::default(), &wanted(Merge, QUEUE));
         let prune = wanted(Prune, "queues = []");

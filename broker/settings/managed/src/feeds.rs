@@ -38,9 +38,8 @@ impl Declarations {
     }
 
     /// Applies the queues and streams that operators have declared while the broker runs.
-    pub fn set_managed(&self, catalog: &dunlin_catalog::Catalog) {
-        self.feeds.set_pruned(catalog.pruned_feeds());
-        self.managed.replace(catalog.feeds());
+    pub fn set_managed(&self, managed: Catalog) {
+        self.managed.replace(managed);
         self.apply_queue_and_stream_definitions();
     }
 
