@@ -4,7 +4,7 @@ mod commits;
 mod other_nodes;
 mod wills;
 
-use dunlin_journal::Change;
+use dunlin_journal::{Change, ReceivedRange};
 use dunlin_router::admission::{Shortage, Verdict};
 use dunlin_router::ports::{
     Barrier, Cluster, Commit, Durability, Forwarded, Forwarder, GroupDelivery, GroupDestination,
@@ -29,6 +29,8 @@ struct CountingStore {
     has_will: AtomicBool,
     /// Whether a commit was expedited.
     is_expedited: AtomicBool,
+    /// Recorded numbers of messages from another node.
+    received: Mutex<ReceivedRange>,
     /// Step that another thread takes during the next record.
     during_record: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 }
@@ -53,6 +55,10 @@ impl Store for CountingStore {
             _ => None,
         });
         self.records.lock().extend(published);
+        if let Some(Change::NumbersReceived { range, .. }) = changes.last() {
+            let mut received = self.received.lock();
+            *received = received.with(*range);
+        }
         let deletes_will = |change: &Change<'_>| {
             matches!(
                 change,
@@ -65,6 +71,10 @@ impl Store for CountingStore {
             self.has_will.store(false, Ordering::Relaxed);
         }
         Commit::default()
+    }
+
+    fn received_before_start(&self, _: u64) -> ReceivedRange {
+        *self.received.lock()
     }
 
     fn expedite(&self, _: Commit) {

@@ -1,6 +1,7 @@
 //! Plans that involve other nodes of a cluster.
 
 use dunlin_router::{FullQueue, Obstacle, QueueFillLevel, Sender, balance_groups};
+use dunlin_session::MessageNumber;
 use tokio::time::timeout;
 
 use super::*;
@@ -191,11 +192,6 @@ async fn another_node_chooses_the_recipients_of_its_messages() {
     };
     let [clean, persistent] = ["clean", "persistent"].map(|id| connected(id, Qos::AtLeastOnce));
     let qos_0 = connected("qos 0", Qos::AtMostOnce);
-    // The message may be a duplicate, so subscribers with QoS 0 don't get it.
-    let excluded = PlannedSession {
-        qos: None,
-        ..qos_0.clone()
-    };
     let queued = |recipients| {
         plan(
             Qos::AtLeastOnce,
@@ -208,11 +204,11 @@ async fn another_node_chooses_the_recipients_of_its_messages() {
     };
     assert_eq!(
         queued(Recipients::Persistent),
-        to_sessions([persistent.clone(), excluded.clone()])
+        to_sessions([persistent.clone(), qos_0.clone()])
     );
     assert_eq!(
         queued(Recipients::Unshared),
-        to_sessions([clean.clone(), persistent.clone(), excluded])
+        to_sessions([clean.clone(), persistent.clone(), qos_0.clone()])
     );
     assert_eq!(
         queued(Recipients::GroupMember(group_identifier(GROUP))),
@@ -273,16 +269,11 @@ async fn direct_and_queued_messages_of_another_node_keep_their_order() {
 }
 
 #[tokio::test]
-async fn a_message_is_queued_after_earlier_ones_are_confirmed() {
-    expect_wait_for_earlier_messages(Qos::AtLeastOnce);
-    expect_wait_for_earlier_messages(Qos::ExactlyOnce);
-}
-
-fn expect_wait_for_earlier_messages(qos: Qos) {
+async fn a_qos_2_message_is_queued_after_earlier_ones_are_confirmed() {
     let other_nodes = nodes();
     let (broker, store) = Broker::in_cluster(Settings::default(), &other_nodes);
     let publication = Publication {
-        qos,
+        qos: Qos::ExactlyOnce,
         ..publication("t", b"1")
     };
     let sender = Sender {
@@ -303,24 +294,79 @@ fn expect_wait_for_earlier_messages(qos: Qos) {
     assert_eq!(*store.records.lock(), [1]);
 }
 
-#[tokio::test]
-async fn a_message_that_is_only_forwarded_waits_for_earlier_ones() {
-    let mut other_nodes = nodes();
-    let stores = &mut other_nodes.subscribers.stores;
-    stores.retain(|store| store.action == StoreAction::Send);
-    let (broker, _) = Broker::in_cluster(Settings::default(), &other_nodes);
-    let publication = Publication {
+/// Returns a QoS 1 message with this number, as the link or the queue of another node delivers it.
+fn numbered(sequence: u64, payload: &'static [u8; 1], is_queued: bool) -> Publication<'static> {
+    let number = Some(MessageNumber {
+        sequence: sequence.try_into().unwrap(),
+        position: payload[0].into(),
+    });
+    let origin = if is_queued {
+        Origin::Node {
+            packet_id: None,
+            recipients: Recipients::Unshared,
+            number,
+        }
+    } else {
+        Origin::Forwarded {
+            recipients: Recipients::All,
+            is_retained: false,
+            stored_in: None,
+            number,
+        }
+    };
+    Publication {
         qos: Qos::AtLeastOnce,
-        ..publication("t", b"1")
-    };
-    let sender = Sender {
-        waits_at: Some(QueueFillLevel::Full),
-        ..Sender::default()
-    };
-    other_nodes.acks.expect_one_more_ack();
-    let mut dispatch = broker.dispatch.borrow_mut();
-    assert!(dispatch.publish_from_sender(&publication, &sender).is_err());
-    assert!(other_nodes.sent.lock().is_empty());
+        origin,
+        ..publication("t", payload)
+    }
+}
+
+#[tokio::test]
+async fn only_a_number_that_has_arrived_is_dropped() {
+    let broker = Broker::new(Settings::default());
+    let session = broker.attach("a", false).await.unwrap().session;
+    broker.subscribe(&session, "t");
+    let mut direct = broker.router.dispatch_for_peers(Arc::default());
+    let mut from_queue = broker.router.dispatch(Some(0), Arc::default());
+    for (sequence, payload, is_queued) in [
+        (1, b"1", false),
+        // The unconfirmed messages come from the queue, and then from a batch that was delayed.
+        (1, b"1", true),
+        (1, b"2", true),
+        (1, b"2", false),
+        // The sender's successor repeats the queue.
+        (1, b"1", true),
+        (2, b"2", false),
+        (1, b"5", true),
+        (1, b"4", true),
+        (1, b"5", true),
+    ] {
+        let dispatch = if is_queued {
+            &mut from_queue
+        } else {
+            &mut direct
+        };
+        let published = dispatch.publish(numbered(sequence, payload, is_queued));
+        assert_eq!(published.unwrap().matched, 1);
+    }
+    assert_eq!(queued(&session), [b"1", b"2", b"2", b"5", b"4"]);
+}
+
+#[tokio::test]
+async fn the_next_owner_of_a_store_drops_what_the_store_has() {
+    let mut received = ReceivedRange::default();
+    for (payloads, expected) in [([b"1", b"2"], 2), ([b"2", b"3"], 1)] {
+        let (broker, store) = Broker::in_cluster(Settings::default(), &OtherNodes::default());
+        *store.received.lock() = received;
+        broker.subscriber("a", &["t"]).await;
+        let mut dispatch = broker.router.dispatch_for_peers(Arc::default());
+        for payload in payloads {
+            dispatch.publish(numbered(1, payload, false)).unwrap();
+        }
+        assert_eq!(store.records.lock().len(), expected);
+        received = *store.received.lock();
+    }
+    assert_eq!((received.start, received.end), (b'1'.into(), b'4'.into()));
 }
 
 /// Publishes up to 3 MB for the queue of store 3. Returns the queue that the publisher then waits for.
