@@ -20,7 +20,7 @@ use crate::ports::PendingAcks;
 /// Sizes of the windows for messages to other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CreditWindows {
-    /// Unconfirmed bytes on the link to one node. Large messages have a second window of this size.
+    /// Most unconfirmed bytes on the link to one node. Large messages have a second window of this size.
     pub link_bytes: usize,
     /// Maximum of `link_bytes` times the number of links. With many nodes, each link gets a smaller window.
     pub all_links_bytes: usize,
@@ -31,7 +31,7 @@ pub struct CreditWindows {
 impl Default for CreditWindows {
     fn default() -> Self {
         CreditWindows {
-            // A third of a second at 100 Mbit/s, and 400 MB/s if a confirmation takes 10 ms.
+            // Enough for 400 MB/s if a confirmation takes 10 ms.
             link_bytes: 4 << 20,
             all_links_bytes: usize::MAX,
             // Messages in flight have left the queue, so it only has to last until publishers are woken.
@@ -122,7 +122,7 @@ impl Credit {
     }
 
     /// Like [`Credit::request`], for a node that doesn't respond. No round will begin, so only a publisher that has
-    /// sent an eighth of the window by itself waits. The caller must bound the sum.
+    /// sent 1/64 of the window by itself waits. The caller must bound the sum.
     pub(crate) fn request_while_silent(
         &mut self,
         publisher: SessionId,
@@ -130,7 +130,7 @@ impl Credit {
         window: usize,
     ) -> Option<Arc<PendingAcks>> {
         let turn = self.turns.entry(publisher).or_default();
-        if turn.used_bytes >= window / 8 {
+        if turn.used_bytes >= window / 64 {
             return self.request(publisher, bytes, window);
         }
         turn.used_bytes += bytes;

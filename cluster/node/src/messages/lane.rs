@@ -381,7 +381,7 @@ impl OutgoingBatchLane {
             confirmed.extend(batch.waiters);
             confirmed.extend(batch.node_waiters);
         }
-        self.window.remove(bytes_before - self.unconfirmed_bytes);
+        self.window.confirm(bytes_before - self.unconfirmed_bytes);
         let last = self.last_confirmed();
         while let Some((publisher, batch)) =
             self.qos_2_entries.pop_front_if(|entry| entry.1 <= last)

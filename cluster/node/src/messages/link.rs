@@ -277,8 +277,8 @@ impl Link {
     }
 
     pub fn resize_windows(&self, bytes: usize) {
-        self.small_window.resize(bytes);
-        self.large_window.resize(bytes);
+        self.small_window.set_max_size(bytes);
+        self.large_window.set_max_size(bytes);
     }
 
     /// Returns whether publishers must [request credit](Link::request_credit).

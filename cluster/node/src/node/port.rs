@@ -10,7 +10,7 @@ use dunlin_connection::is_reserved_client_id;
 use dunlin_router::ports::{
     Barrier, LocalSubscriptionAnnouncement, MemberCounts, PendingAcks, RemoteMembers,
 };
-use dunlin_router::{NODE_CLIENT_ID_PREFIX, Recipients, ports};
+use dunlin_router::{NODE_CLIENT_ID_PREFIX, ports};
 use dunlin_session::{SessionId, Will};
 use dunlin_topic::SubscriptionBuf;
 
