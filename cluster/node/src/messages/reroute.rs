@@ -81,11 +81,11 @@ impl Rerouter {
             match (envelope.shared, self.store) {
                 _ if message.qos == Qos::AtMostOnce => {}
                 (Some((subscription, _)), _) => self.send_to_group_member(&message, subscription),
-                (None, Some(store)) if envelope.recipients == Recipients::All => {
+                // A QoS 2 message may have arrived, and has no number by which the node would recognize it. No session
+                // needs it later: for persistent subscribers above QoS 0, it takes the queue from the start.
+                (None, Some(store)) if envelope.is_numbered(message.qos) => {
                     let destination = OfflineDestination {
                         store_id: store.get(),
-                        // QoS 1 is enough here: QoS 2 messages for persistent sessions are never in these batches,
-                        // because they always go through this node's stored queue for the other node.
                         qos: Qos::AtLeastOnce,
                         recipients: self.recipients,
                     };
@@ -214,5 +214,46 @@ impl Wake for NotifyOnCompletion {
             let waiters = waiters.iter();
             waiters.for_each(|(acks, count)| acks.confirm(*count));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_session::SessionId;
+    use dunlin_time::Clock;
+
+    use super::*;
+    use crate::frames::messages::BatchHeader;
+    use crate::testing::{Broker, id};
+
+    #[tokio::test]
+    async fn only_qos_1_messages_move_to_the_queue_for_a_node_that_is_down() {
+        let broker = Broker::start();
+        let routing = Arc::new(RoutingTable::new(id(1), Clock::start(), Arc::default()));
+        let mut batch = Vec::new();
+        BatchHeader::default().put(&mut batch);
+        for qos in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce] {
+            let message = MessageParts {
+                publisher: SessionId::SERVER,
+                qos,
+                retain: false,
+                expires: None,
+                topic: "t",
+                forwarded: &[],
+                provenance: &[],
+                payload: b"1",
+            };
+            put_message(
+                &message,
+                Envelope::default(),
+                Default::default(),
+                &mut batch,
+            );
+        }
+        let store = StoreId::new(2);
+        let mut rerouter = Rerouter::new(&broker.router, &routing, store, Recipients::Persistent);
+        rerouter.reroute(&batch);
+        let queue = broker.router.node_queue(2);
+        assert_eq!(queue.map(|queue| queue.queue_len()), Some(1));
     }
 }
