@@ -144,6 +144,14 @@ impl Server {
                 session.remove(&ack.packet_id.get());
                 [[0x70, 2], ack.packet_id.get().to_be_bytes()].concat()
             }
+            Packet::Unsubscribe(request) => {
+                let mut body = request.packet_id.get().to_be_bytes().to_vec();
+                if self.version == Version::Mqtt5 {
+                    // No properties, and success for each filter.
+                    body.resize(3 + request.filters.iter().count(), 0);
+                }
+                [vec![0xB0, body.len() as u8], body].concat()
+            }
             Packet::Pingreq => vec![0xD0, 0],
             _ => Vec::new(),
         }

@@ -5,9 +5,9 @@ use dunlin_codec::PacketId;
 use crate::client::session::Client;
 
 impl Client {
-    /// Returns whether an unacknowledged message has this packet ID.
+    /// Returns whether an unacknowledged message or request has this packet ID [MQTT-2.2.1-3].
     pub fn uses_packet_id(&self, packet_id: PacketId) -> bool {
-        self.outbound.uses(packet_id)
+        self.outbound.uses(packet_id) || self.requests.uses(packet_id)
     }
 
     /// Continues to number messages and requests at this packet ID, unless it is in use.

@@ -88,8 +88,8 @@ impl Client {
         self.publish_with_packet_id(now, message, None, out)
     }
 
-    /// Like [`Client::publish`], but uses the `chosen` packet ID if there is one. No message may
-    /// [use](Client::uses_packet_id) that ID.
+    /// Like [`Client::publish`], but uses the `chosen` packet ID if there is one. That ID must not be
+    /// [in use](Client::uses_packet_id).
     ///
     /// # Errors
     /// Returns the reason why the message wasn't sent.

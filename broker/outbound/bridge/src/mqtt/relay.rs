@@ -27,8 +27,8 @@ use crate::client::handshake::Handshake;
 use crate::system::local_broker::LocalBroker;
 use crate::system::mapper::MessageOrigin;
 
-/// Packet ID of the first request to the destination, far from those with which sources start. A message doesn't wait for a
-/// request with its ID, because some brokers never answer UNSUBSCRIBE.
+/// Packet ID of the first request to the destination, far from those with which sources start. A message waits for the answer
+/// to a request with its ID.
 const FIRST_REQUEST_ID: PacketId = PacketId::new(60_000).expect("not 0");
 
 /// Progress in finding the exchanges that the last process has left open.
@@ -127,7 +127,10 @@ impl Relay {
     pub fn destination_connected(&mut self, to: &mut Connection) {
         to.relayed_pubrecs = self.is_enabled.then(Vec::new);
         if self.is_enabled {
-            to.client.prefer_packet_id(FIRST_REQUEST_ID);
+            // The MQTT client doesn't know the inherited IDs, so its requests start behind them.
+            let first = self.inherited.last().copied().unwrap_or(FIRST_REQUEST_ID);
+            to.client.prefer_packet_id(first);
+            self.skip_uncertain_ids(&mut to.client);
         }
         self.held.clear();
         self.releases.clear();
@@ -190,7 +193,7 @@ impl Relay {
         !self.awaits_release_of_all && !is_stale && !client.uses_packet_id(id)
     }
 
-    /// Keeps the next message from using a packet ID that the destination may hold. Some brokers look for duplicates
+    /// Keeps the next message or request from using a packet ID that the destination may hold. Some brokers look for duplicates
     /// among QoS 1 messages, too.
     pub fn skip_uncertain_ids(&self, client: &mut Client) {
         for _ in 0..self.inherited.len() + self.stale.len() {
