@@ -37,6 +37,8 @@ pub(crate) struct Connection {
     pub subscriptions: PendingSubscriptions,
     /// Packet IDs of the received PUBREC packets for which the caller sends PUBREL. `None` if the MQTT client does that.
     pub relayed_pubrecs: Option<Vec<PacketId>>,
+    /// Packet IDs of the relayed messages without PUBREC that the broker may have from an earlier connection.
+    pub retransmitted_ids: BTreeSet<PacketId>,
     /// Packet IDs of the received PUBREL packets for which the caller sends PUBCOMP. `None` if the MQTT client does that.
     pub relayed_pubrels: Option<Vec<PacketId>>,
     /// Number of PUBCOMP packets that must arrive before a message with QoS 1 or 2 can be published. They answer the
@@ -73,6 +75,7 @@ impl Connection {
             bytes_to_discard: 0,
             subscriptions: PendingSubscriptions::default(),
             relayed_pubrecs: None,
+            retransmitted_ids: BTreeSet::new(),
             relayed_pubrels: None,
             pending_releases: 0,
             pings_sent: 0,
@@ -126,8 +129,15 @@ impl Connection {
                 self.pending_releases -= 1;
                 continue;
             }
+            // EMQX answers a retransmission of a message that it has with an error, and keeps the ID until PUBREL.
+            let mut is_recognized = false;
             if let Packet::Pubrec(ack) = packet
-                && !ack.reason.is_error()
+                && self.retransmitted_ids.remove(&ack.packet_id)
+            {
+                is_recognized = ack.reason == ReasonCode::PacketIdentifierInUse;
+            }
+            if let Packet::Pubrec(ack) = packet
+                && (!ack.reason.is_error() || is_recognized)
                 && let Some(relayed) = &mut self.relayed_pubrecs
             {
                 // Mosquitto repeats PUBREC when it resumes a session. A PUBREL in reply would be too early.

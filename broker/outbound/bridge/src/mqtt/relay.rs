@@ -137,6 +137,8 @@ impl Relay {
         // These messages may be skipped or get a lower QoS, instead of being retransmitted as they were.
         let unanswered = self.open.drain().filter(|id| to.client.is_unanswered(*id));
         self.stale.extend(unanswered);
+        let stale = self.stale.iter().copied();
+        to.retransmitted_ids = stale.filter(|id| to.client.is_unanswered(*id)).collect();
     }
 
     /// Lets the messages up to this number complete their exchanges with the destination without the source.

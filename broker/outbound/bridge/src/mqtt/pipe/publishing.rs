@@ -96,6 +96,7 @@ impl Pipe {
                 if relayed_id.is_some() && self.relay.on_sent(id) {
                     // Some brokers only recognize a retransmission by this flag [MQTT-3.3.1-1].
                     to.wire.output[start] |= DUP_FLAG;
+                    to.retransmitted_ids.insert(id);
                 }
                 outbound.sent_at = now.monotonic;
                 self.in_flight.insert(id, outbound);

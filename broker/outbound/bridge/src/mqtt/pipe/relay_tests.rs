@@ -147,8 +147,16 @@ impl Model {
                 ..
             }) => {
                 let id = publish.packet_id.unwrap();
+                // Reports a known packet ID with an error, as EMQX does.
+                let reason = if self.held.contains_key(&id) {
+                    ReasonCode::PacketIdentifierInUse
+                } else {
+                    ReasonCode::Success
+                };
                 self.held.entry(id).or_insert(publish.payload[0]);
-                answer(to, AckKind::Pubrec, id);
+                let mut pubrec = Vec::new();
+                encode_ack(AckKind::Pubrec, id, reason, VERSION, &mut pubrec);
+                to.wire.input.extend_from_slice(&pubrec);
             }
             Ok(Decoded::Packet {
                 packet: Packet::Pubrel(ack),
