@@ -175,9 +175,9 @@ fn batches_and_their_answers_have_the_bytes_of_version_1() {
     else {
         panic!("a shared subscription without a free member");
     };
-    // Numbers of all frame types on the channel for messages. This file tests the encoding of types 1 to 8, and
+    // Numbers of all frame types on the channel for messages. This file tests the encoding of types 1 to 9, and
     // `frames.rs` that of types 16 to 38.
-    let kinds = (1..=8).chain(16..=23).chain(28..=38);
+    let kinds = (1..=9).chain(16..=23).chain(28..=38);
     expect_numbers(kinds.collect(), |kind| {
         read_message_frame(&[kind]).map(drop)
     });
