@@ -53,6 +53,8 @@ pub enum Mode {
     Prune,
     /// Removes them. The operator has not written the wanted rules, so those that allow something need a confirmation.
     Rollback,
+    /// Keeps them, because the rollback concerns one key of the other settings.
+    KeyRollback,
 }
 
 /// Change of the queues, streams and rules. A removed queue or stream keeps its messages.
@@ -141,7 +143,7 @@ impl Plan {
         let current = Objects::of(base);
         let objects = &wanted.objects;
         let removes = |list: &str| match wanted.mode {
-            Mode::Merge => false,
+            Mode::Merge | Mode::KeyRollback => false,
             Mode::Prune => objects.lists.contains(list),
             Mode::Rollback => true,
         };

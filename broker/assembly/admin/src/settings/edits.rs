@@ -6,7 +6,7 @@ use dunlin_api::settings::{SettingsChanged, SettingsEdit, SettingsRollback};
 use dunlin_audit::notes;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::objects::LISTS;
-use dunlin_catalog::plan::Wanted;
+use dunlin_catalog::plan::{Mode, Wanted};
 use dunlin_catalog::settings::SettingsHistory;
 use dunlin_config::Diagnostic;
 use dunlin_config::managed::{ManagedSettings, SettingKey};
@@ -60,7 +60,11 @@ pub async fn roll_back(call: &Call, rollback: SettingsRollback) -> Answer<Settin
         let schemas = call.admin.schemas_for(&stored);
         restored_secrets.set(next.restored_secrets(&stored, &schemas));
         if rollback.key.is_some() {
-            return Ok((next, Wanted::default()));
+            let wanted = Wanted {
+                mode: Mode::KeyRollback,
+                ..Wanted::default()
+            };
+            return Ok((next, wanted));
         }
         let previous = history.version().saturating_sub(1);
         let to = rollback.to.map_or(previous, u64::from);

@@ -80,7 +80,7 @@ impl Review {
         if given == Some("true") || given == Some(confirm.as_str()) {
             return Ok(());
         }
-        let flag = if mode == Mode::Rollback {
+        let flag = if matches!(mode, Mode::Rollback | Mode::KeyRollback) {
             "--force"
         } else {
             "--yes"
