@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 /// Size below which a window doesn't shrink. From here, it doubles with each round trip if the node keeps up.
 const MIN_BYTES: usize = 256 << 10;
 /// Length of the periods in which the node's speed is measured, in ticks of 100 ms.
-const TICKS_PER_PERIOD: usize = 3;
+const TICKS_PER_PERIOD: usize = 2;
 /// Number of periods whose best speed counts, so that a short stall doesn't shrink the window.
-const PERIODS: usize = 5;
+const PERIODS: usize = 8;
 
 /// Unconfirmed bytes of several lanes of a link. Written once per batch.
 pub(super) struct Window {
@@ -157,8 +157,8 @@ mod tests {
             window.size()
         };
         assert_eq!(size_after(1, 1 << 30), CreditWindows::default().link_bytes);
-        assert_eq!(size_after(20, 200_000), 600_000);
-        assert_eq!(size_after(10, 0), 600_000);
+        assert_eq!(size_after(20, 200_000), 400_000);
+        assert_eq!(size_after(10, 0), 400_000);
         assert_eq!(size_after(10, 0), MIN_BYTES);
     }
 }
