@@ -46,6 +46,9 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         .release_confirmed_output_and_check_connack_sent(&worker)
     {
         connection.send_disconnect(&reason);
+    } else if connection.is_connect_relayed_again(&reason) {
+        let session_expiry = connection.client.mqtt.session_expiry();
+        connection.publisher.discard_immediate_will(session_expiry);
     }
     let is_moving = worker.router.is_moving();
     // Unsent output is written without waiting for the client, because a newer connection may be waiting for the
@@ -151,6 +154,16 @@ fn detach(worker: &Worker, session: &Arc<Session>, request: DetachRequest) {
 }
 
 impl Connection {
+    /// Returns whether another node repeats the CONNECT of a connection that ends before CONNACK, so that the client
+    /// doesn't notice the end.
+    fn is_connect_relayed_again(&self, reason: &CloseReason) -> bool {
+        let is_closed_by_broker = matches!(
+            reason,
+            CloseReason::Failed(_) | CloseReason::TakenOver { .. }
+        );
+        is_closed_by_broker && self.client.session.client_info().is_relayed
+    }
+
     fn send_disconnect(&mut self, reason: &CloseReason) {
         let mut out = Vec::new();
         let mqtt = &self.client.mqtt;

@@ -55,6 +55,15 @@ impl Publisher {
         }
     }
 
+    /// Discards the will if the end of the connection would publish it at once. A delayed will stays, because the
+    /// connection may have cancelled that of an earlier one, and the client may not return.
+    pub fn discard_immediate_will(&mut self, session_expiry: u32) {
+        let will = self.will.as_ref();
+        if will.is_some_and(|will| will.delay.is_zero() || session_expiry == 0) {
+            self.will = None;
+        }
+    }
+
     /// Removes the will. Returns it if it must be published: DISCONNECT didn't discard it, the access rules and filter
     /// plugins permit it, and the user's access wasn't revoked. Publishes the messages that plugins derive from a will
     /// without delay, before the client's next connection can overtake them.

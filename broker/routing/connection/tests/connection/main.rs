@@ -17,6 +17,7 @@ mod parking;
 mod permission;
 mod rate_limits;
 mod reauthentication;
+mod relayed_wills;
 mod turns;
 mod unknown_ids;
 mod unread_input;
