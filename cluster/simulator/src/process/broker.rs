@@ -65,6 +65,10 @@ const MEDIUM_PAGES: PagerOptions = PagerOptions {
     disk_bytes: u64::MAX,
 };
 
+/// Minimum size of backlog files in runs with a flood. A commit writes at most two such files, and all later records
+/// wait for them. With a file for each of its messages, a flood would block the store for 80 round trips to a replica.
+const FLOOD_FILE_BYTES: usize = 256 << 10;
+
 const CLUSTER: ClusterIdentity = ClusterIdentity {
     id: 1,
     client_id_key: [1; 16],
@@ -236,6 +240,9 @@ impl Broker {
         };
         if features.has_quotas {
             paging.disk_bytes = DISK_BUDGET_BYTES;
+        }
+        if features.has_flood {
+            paging.file_bytes = paging.file_bytes.max(FLOOD_FILE_BYTES);
         }
         let pager = (store.clone()).map(|store| Pager::new(store, router.clone(), paging).into());
 
