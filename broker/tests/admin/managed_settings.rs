@@ -133,6 +133,10 @@ fn the_version_of_a_diff_covers_rules_that_another_command_changes() {
         format!("config apply a.toml --yes --if-version {version}")
     };
     let outdated = reviewed_command();
+    let truncated = &outdated[..outdated.len() - 1];
+    for command in [truncated, &format!("{truncated}x"), &format!("{outdated}0")] {
+        expect_error(&daemon, command, "incomplete or mistyped");
+    }
     expect_output(&daemon, "acl add read b --all --yes", "");
     expect_error(&daemon, &outdated, "another command has changed");
     expect_output(&daemon, &reviewed_command(), "Saved as version 1.");

@@ -17,7 +17,7 @@ pub const ACL: &str = "acl";
 /// Keys of all lists.
 pub const LISTS: [&str; 3] = [ACL, list_of(FeedKind::Queue), list_of(FeedKind::Stream)];
 /// Length of [`Objects::digest`], which operators type.
-const DIGEST_DIGITS: usize = 12;
+pub const DIGEST_DIGITS: usize = 12;
 
 /// Managed queues, streams and access rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

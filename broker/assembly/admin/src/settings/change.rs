@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use dunlin_api::settings::{CATALOG_DIGEST, SettingsChanged};
 use dunlin_audit::notes;
-use dunlin_catalog::objects::{ObjectChanges, Objects};
+use dunlin_catalog::objects::{DIGEST_DIGITS, ObjectChanges, Objects};
 use dunlin_catalog::plan::{Mode, Plan, Wanted};
 use dunlin_catalog::settings::{Revision, SettingsHistory};
 use dunlin_catalog::{Catalog, CommitError, Kind};
@@ -37,6 +37,7 @@ pub async fn change(
 ) -> Answer<SettingsChanged> {
     let admin = &call.admin;
     expect_writable(admin)?;
+    let expected_digest = requested_digest(call)?;
     let deadline = Instant::now() + CONFLICT_TIMEOUT;
     let _turn = admin.config.changing.lock().await;
     while Instant::now() < deadline {
@@ -50,7 +51,6 @@ pub async fn change(
             )));
         }
         // The commands for queues, streams and rules add no version of the settings.
-        let expected_digest = call.text(CATALOG_DIGEST.name);
         if expected_digest.is_some_and(|expected| expected != Objects::of(&catalog).digest()) {
             return Err(reply::conflict(
                 "another command has changed queues, streams or access rules, so nothing was changed: check them and try again",
@@ -64,6 +64,20 @@ pub async fn change(
     Err(reply::conflict(
         "other changes of the managed settings came first, so nothing was changed: try again",
     ))
+}
+
+/// Returns the digest on which a change is based. A malformed one would differ from every digest, and look like a conflict.
+fn requested_digest(call: &Call) -> Answer<Option<&str>> {
+    let Some(digest) = call.text(CATALOG_DIGEST.name) else {
+        return Ok(None);
+    };
+    let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    if digest.len() != DIGEST_DIGITS || !digest.bytes().all(is_digit) {
+        return Err(reply::bad_request(&format!(
+            "the digest in the version is incomplete or mistyped, so nothing was changed: it needs {DIGEST_DIGITS} lowercase hexadecimal digits; pass the whole version that `dunlin config diff` prints, or the whole `catalog_digest` in an API request"
+        )));
+    }
+    Ok(Some(digest))
 }
 
 /// Returns `None` if another change came first.
