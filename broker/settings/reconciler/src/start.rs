@@ -119,7 +119,58 @@ async fn use_newest_settings<S: StartSteps>(
     prepared: &mut S::Prepared,
 ) -> Result<(), S::Error> {
     while !options.is_failover && options.catalog.settings.wanted() != *steps.settings() {
-        *prepared = steps.load_newest_settings().await?;
+        let newest = || options.catalog.current().newest_settings();
+        let load = async || steps.load_newest_settings().await;
+        *prepared = retry_if_replaced(newest, load).await?;
     }
     Ok(())
+}
+
+/// Returns the result of `load`, unless it is an error about settings that an operator has replaced during the load.
+///
+/// Any other error ends the start. A node that stayed up would refuse all clients, and keep its sessions from a failover.
+async fn retry_if_replaced<R: PartialEq, T, E>(
+    newest: impl Fn() -> R,
+    mut load: impl AsyncFnMut() -> Result<T, E>,
+) -> Result<T, E> {
+    loop {
+        let tried = newest();
+        let loaded = load().await;
+        if loaded.is_ok() || newest() == tried {
+            return loaded;
+        }
+        // This also follows a rollback to the loaded settings, because the failed load may have changed the listeners.
+        tracing::warn!(
+            "cannot start with managed settings that have been replaced meanwhile, loading the newest ones"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+
+    use super::*;
+
+    /// Loads version 1 of the settings. Each load is followed by another version, up to `last`.
+    async fn load_during_changes(last: u64, valid: u64) -> Result<u64, u64> {
+        let newest = Cell::new(1_u64);
+        let load = || {
+            let version = newest.replace(last.min(newest.get() + 1));
+            ready(if version == valid {
+                Ok(version)
+            } else {
+                Err(version)
+            })
+        };
+        retry_if_replaced(|| newest.get(), load).await
+    }
+
+    #[tokio::test]
+    async fn only_an_error_of_the_newest_settings_ends_the_start() {
+        assert_eq!(load_during_changes(3, 3).await, Ok(3));
+        assert_eq!(load_during_changes(3, 0).await, Err(3));
+        assert_eq!(load_during_changes(1, 0).await, Err(1));
+    }
 }
