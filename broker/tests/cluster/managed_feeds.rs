@@ -126,6 +126,8 @@ fn a_failover_instance_runs_the_managed_queues_of_its_node_until_they_are_remove
     let queue = get(other, "queues/jobs");
     assert_eq!(queue["state"], "undeclared");
     assert!(queue["messages"].as_u64() >= Some(2), "{queue}");
+    let answer = delete(other, "queues/jobs");
+    assert!(answer["deleted"].as_u64() >= Some(2), "{answer}");
 }
 
 /// Declares a queue or stream with one message, and crashes its node. Returns the number of that node.
