@@ -2,13 +2,13 @@
 
 use std::process::Command;
 
-use dunlin_testkit::{Daemon, Wait, binary};
+use dunlin_testkit::{Daemon, LISTENER, Wait, binary, free_port};
 use serde_json::Value;
 
 use crate::failover::expect_even_replicas;
 use crate::nodes::{
-    TWO_COPIES, cluster_address, cluster_command, connect_persistent, node, own_status,
-    three_nodes_with,
+    TWO_COPIES, cluster_address, cluster_command, connect_persistent, expect_voters, init_cluster,
+    node, own_status, three_nodes_with,
 };
 
 const NAMES: &str = "cluster.name = \"dunlin-{node}\"\n";
@@ -71,6 +71,27 @@ fn a_healthy_cluster_on_one_machine_raises_no_alarm() {
     let _relayed = connect_persistent(&nodes[1], "device");
     let line = nodes[0].expect_log("client connected");
     assert!(line.contains("protocol=tcp"), "{line}");
+}
+
+#[test]
+fn a_relayed_client_is_shown_with_the_listener_that_it_has_connected_to() {
+    let (directory, token) = init_cluster();
+    let port = free_port();
+    let mut one = Daemon::prepared(directory, &node(port, ""));
+    let join = format!("cluster.join = ['127.0.0.1:{port}']\ncluster.token = '{token}'\n");
+    let other_listener = "\n[[listeners]]\naddress = '127.0.0.2:0'\n";
+    let two = Daemon::start(&node(0, &join).replace(LISTENER, other_listener));
+    let _three = Daemon::start(&node(0, &join));
+    expect_voters(&one, 3);
+    connect_persistent(&one, "device").0.disconnect();
+    one.expect_log("client disconnected");
+
+    let (relayed, _) = connect_persistent(&two, "device");
+    let line = one.expect_log("client connected");
+    assert!(line.contains("listener=127.0.0.2:0"), "{line}");
+    let is_listed = |text: &str| text.contains(r#""listener":"127.0.0.2:0""#);
+    wait_for(&one, "/api/v1/clients", is_listed);
+    relayed.disconnect();
 }
 
 #[test]

@@ -184,10 +184,13 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Esta
         admission.try_take_slot();
     }
     let mut relay_end = None;
+    let mut relay_listener = None;
     let certificate = peer.certificate.as_mut();
     let mut certificate_serial = certificate.and_then(|certificate| certificate.serial.take());
     if let Some(pre_authenticated) = &pre_authenticated {
         certificate_serial.clone_from(&pre_authenticated.certificate_serial);
+        let name = pre_authenticated.listener_name.as_ref();
+        relay_listener = name.filter(|name| **name != listener.name).cloned();
         if let (Some(id), Some(locator)) = (pre_authenticated.relay_id, &worker.session_locator) {
             let (end, counted) = RelayEnd::new(locator.relays().clone(), id, stream);
             (relay_end, stream) = (Some(end), counted);
@@ -209,6 +212,7 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Esta
         connect_packet: Vec::new(),
         admission,
         is_relayed: pre_authenticated.is_some(),
+        relay_listener,
         number: 0,
         login: None,
         event_properties: None,

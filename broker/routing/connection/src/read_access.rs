@@ -4,7 +4,6 @@ pub(crate) mod identity;
 pub(crate) mod listeners;
 
 use std::any::Any;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use dunlin_auth::{AccessPolicy, AccessRequest, Action, Decision, DecisionCache, Principal};
@@ -255,7 +254,7 @@ impl ReadAccess for ReadPermissions {
     fn report_denied(
         &self,
         topic: &str,
-        address: &dyn Fn() -> Option<IpAddr>,
+        origin: &dyn Fn() -> Incident,
         counters: &WorkerCounters,
         plugin_time: &mut PluginTime,
     ) {
@@ -279,11 +278,10 @@ impl ReadAccess for ReadPermissions {
                         .tenancy()
                         .user_of(&self.principal)
                         .map(Into::into),
-                    address: address(),
                     listener: Some(listener.name.to_string()),
                     topic: Some(topic.into()),
                     cause: cause.unwrap_or_else(|| "the access rules deny it".into()),
-                    ..Incident::default()
+                    ..origin()
                 }
             });
     }

@@ -42,6 +42,8 @@ pub struct PreAuthenticated {
     pub address: Option<SocketAddr>,
     /// [Key](crate::ListenerContext::key) of the listener that accepted the client.
     pub listener: Arc<str>,
+    /// Name of the client's listener on the other node, unless it equals the key. Unknown before cluster version 7.
+    pub listener_name: Option<Arc<str>>,
     /// Verified certificate of a client that can re-authenticate, or whose user a plugin checks again.
     pub certificate: Option<Certificate>,
     /// Serial number of the client's certificate, for the revocation lists of this node.

@@ -22,8 +22,8 @@ pub fn request(input: &[u8]) {
         let received = Call::accept(join(&bytes[..], sink())).await;
         assert_eq!(received.expect("a request").0, request);
 
-        if let Request::Relay { client } = request {
-            let _ = client.into_client();
+        if let Request::Relay { client } | Request::RelayWithListener { client, .. } = request {
+            let _ = client.into_client(None);
         }
     });
 }

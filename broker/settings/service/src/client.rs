@@ -106,11 +106,11 @@ impl RelayedClient {
         }
     }
 
-    /// Reverses [`new`](Self::new).
+    /// Reverses [`new`](Self::new). The name of the listener is a separate field of the request.
     ///
     /// # Errors
     /// An access rule is invalid.
-    pub fn into_client(self) -> io::Result<PreAuthenticated> {
+    pub fn into_client(self, listener_name: Option<String>) -> io::Result<PreAuthenticated> {
         let grant = Grant {
             username: self.username,
             expires_in: self.expires_in,
@@ -131,6 +131,7 @@ impl RelayedClient {
             grant,
             address: self.address,
             listener: self.listener.into(),
+            listener_name: listener_name.map(Into::into),
             certificate: self.certificate.map(|(common_name, subject)| Certificate {
                 common_name,
                 subject,

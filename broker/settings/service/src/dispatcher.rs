@@ -35,8 +35,8 @@ const QUEUED_CALLS: usize = 256;
 /// most 30 seconds, and with at most 16,384 others of its kind. Then its stream is closed, and the caller may try again.
 #[derive(Default)]
 pub struct Dispatcher {
-    /// Served by [`serve_relayed_clients`](Self::serve_relayed_clients).
-    relay: Inbox<Box<RelayedClient>>,
+    /// Served by [`serve_relayed_clients`](Self::serve_relayed_clients). The second argument is the name of the listener.
+    relay: Inbox<(Box<RelayedClient>, Option<String>)>,
     /// The arguments are the client ID and the serial number.
     pub revocation: Inbox<(String, Serial)>,
     pub api: Inbox<ApiCaller>,
@@ -68,7 +68,14 @@ impl Dispatcher {
             call: call.boxed(),
         };
         match request {
-            Request::Relay { client } => self.pass(&self.relay, incoming, client).await,
+            Request::Relay { client } => self.pass(&self.relay, incoming, (client, None)).await,
+            Request::RelayWithListener {
+                client,
+                listener_name,
+            } => {
+                let arguments = (client, Some(listener_name));
+                self.pass(&self.relay, incoming, arguments).await;
+            }
             Request::Revocation { client_id, serial } => {
                 let arguments = (client_id, serial);
                 self.pass(&self.revocation, incoming, arguments).await;
@@ -90,12 +97,13 @@ impl Dispatcher {
         &self,
         accept: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> io::Result<()> + 'static,
     ) {
-        self.relay.serve(async move |mut call, client| {
-            let client = client.into_client()?;
-            // If the client has given up, its connection ends at the first read.
-            let _ = call.send(&Confirmation::Done {}).await;
-            accept(call.into_stream(), client)
-        });
+        self.relay
+            .serve(async move |mut call, (client, listener_name)| {
+                let client = client.into_client(listener_name)?;
+                // If the client has given up, its connection ends at the first read.
+                let _ = call.send(&Confirmation::Done {}).await;
+                accept(call.into_stream(), client)
+            });
     }
 
     /// Declares that this process registers no further handlers. Calls without a handler then end at once.

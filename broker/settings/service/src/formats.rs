@@ -25,6 +25,9 @@ use crate::{
 /// Stream that reads fixed bytes, and records what is written.
 type Recorded = Join<Cursor<Vec<u8>>, Vec<u8>>;
 
+/// Request of version 7 for a client of the first listener, which is named `[::]:1` on the calling node.
+const RELAY_WITH_LISTENER: &[u8] = b"\x0c\x02#0\0\0\0\0\0\0\0\0\0\0\0\0\x06[::]:1";
+
 #[tokio::test]
 async fn requests_have_the_bytes_of_version_6() {
     let cases = [
@@ -82,12 +85,28 @@ async fn requests_have_the_bytes_of_version_6() {
     for number in 0..=u8::MAX {
         let is_known =
             decode::<Request>(&[number]) != Err(DecodeError("unknown variant of Request"));
-        let is_tested = cases.iter().any(|(_, bytes)| bytes[0] == number);
+        let is_tested =
+            cases.iter().any(|(_, bytes)| bytes[0] == number) || number == RELAY_WITH_LISTENER[0];
         assert_eq!(
             is_known, is_tested,
             "request {number} needs its expected bytes"
         );
     }
+}
+
+#[tokio::test]
+async fn the_name_of_a_listener_is_sent_from_version_7() {
+    let client = PreAuthenticated {
+        listener_name: Some("[::]:1".into()),
+        ..client_of_listener("#0")
+    };
+    assert_eq!(Request::relay(&client, 6), relay(&client_of_listener("#0")));
+    let request = Request::relay(&client, 7);
+    assert!(open(&request, 6).await.is_err());
+    let expected = frame(RELAY_WITH_LISTENER);
+    let mut call = open(&request, 7).await.expect("there is room");
+    assert_eq!(call.stream().writer(), &expected);
+    assert_eq!(accept(&expected).await.expect("a request").0, request);
 }
 
 #[tokio::test]
@@ -112,14 +131,14 @@ async fn frames_have_the_bytes_of_version_6() {
 fn a_relayed_client_keeps_all_its_properties() {
     for client in [client_with_everything(), client_of_listener("a")] {
         let relayed = RelayedClient::new(&client)
-            .into_client()
+            .into_client(client.listener_name.as_deref().map(Into::into))
             .expect("valid rules");
         assert_eq!(format!("{relayed:?}"), format!("{client:?}"));
     }
     for rule in [(4, "a".into()), (1, "#/a".into())] {
         let mut relayed = RelayedClient::new(&client_of_listener("a"));
         relayed.rules = Some(vec![rule]);
-        assert!(relayed.into_client().is_err());
+        assert!(relayed.into_client(None).is_err());
     }
 }
 
@@ -204,8 +223,7 @@ fn api(tenant: Option<&str>) -> Request {
 }
 
 fn relay(client: &PreAuthenticated) -> Request {
-    let client = Box::new(RelayedClient::new(client));
-    Request::Relay { client }
+    Request::relay(client, 6)
 }
 
 fn client_of_listener(listener: &str) -> PreAuthenticated {
@@ -235,6 +253,7 @@ fn client_with_everything() -> PreAuthenticated {
         },
         address: Some("192.0.2.7:1024".parse().expect("an address")),
         listener: "#0".into(),
+        listener_name: Some("[::]:1".into()),
         certificate: Some(Certificate {
             common_name: Some("a".into()),
             subject: "CN=a".into(),

@@ -3,11 +3,15 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use dunlin_connection::PreAuthenticated;
 use dunlin_framing::Frame;
 use dunlin_wire::{wire_enum, wire_struct};
 use strum::IntoStaticStr;
 
 use crate::client::{RelayedClient, Serial};
+
+/// First cluster version with [`Request::RelayWithListener`].
+const LISTENER_NAME_VERSION: u16 = 7;
 
 /// Job that one node asks of another. Each variant names what follows on the stream.
 #[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr)]
@@ -38,6 +42,11 @@ pub enum Request {
     Backup {},
     /// Sends the uploaded file with this SHA-256 digest, as [`FilePiece`](crate::FilePiece)s.
     Upload { digest: [u8; 32] },
+    /// Like [`Relay`](Self::Relay), with the name that the client's listener has on the calling node.
+    RelayWithListener {
+        client: Box<RelayedClient>,
+        listener_name: String,
+    },
 }
 
 /// Sender of an API request: an API client of the calling node, or that node itself.
@@ -65,6 +74,7 @@ wire_enum! {
         9 Handover {}
         10 Backup {}
         11 Upload { digest }
+        12 RelayWithListener { client listener_name } since 7
     }
 }
 
@@ -79,6 +89,19 @@ impl Frame for Request {
 }
 
 impl Request {
+    /// Returns the request that relays a client, in the form that all nodes of a cluster with this version can read.
+    pub fn relay(client: &PreAuthenticated, cluster_version: u16) -> Self {
+        let name = client.listener_name.as_deref();
+        let client = Box::new(RelayedClient::new(client));
+        match name {
+            Some(name) if cluster_version >= LISTENER_NAME_VERSION => Request::RelayWithListener {
+                client,
+                listener_name: name.into(),
+            },
+            _ => Request::Relay { client },
+        }
+    }
+
     /// Returns whether the call uses the connection for bulk data, so that it doesn't delay clients.
     pub fn is_bulk(&self) -> bool {
         matches!(self, Request::Replica {} | Request::Repair {})

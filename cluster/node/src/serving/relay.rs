@@ -18,7 +18,7 @@ use dunlin_connection::{
 };
 use dunlin_meta::NodeId;
 use dunlin_peer::LinkStream;
-use dunlin_service::{Call, Confirmation, RelayedClient, Request, Serial};
+use dunlin_service::{Call, Confirmation, Request, Serial};
 
 use crate::clients::placement::SessionPlacement;
 use crate::names::name_of_node;
@@ -131,8 +131,8 @@ async fn open_client_relay(
     to: NodeId,
     client: &PreAuthenticated,
 ) -> io::Result<Call<LinkStream>> {
-    let client = Box::new(RelayedClient::new(client));
-    let mut call = node.call(to, &Request::Relay { client }).await?;
+    let request = Request::relay(client, node.cluster_version());
+    let mut call = node.call(to, &request).await?;
     let Confirmation::Done {} = call.receive().await?;
     Ok(call)
 }

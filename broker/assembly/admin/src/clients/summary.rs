@@ -24,7 +24,7 @@ pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Client {
         since_at: admin.router.read_clock().date_ms(info.since),
         user: user.as_deref().map(Into::into),
         address: info.address().map(|address| address.to_string()),
-        listener: info.listener.as_deref().map(Into::into),
+        listener: info.shown_listener().map(Into::into),
         version: info.version.map(|version| version_name(version).into()),
         queued_messages: queued_messages(admin, session),
         queued_bytes: session.queued_bytes(),

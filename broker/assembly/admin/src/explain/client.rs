@@ -52,7 +52,7 @@ pub async fn find(admin: &Admin, client_id: &str) -> Result<(Client, Step), Step
     let listener = info.listener.as_deref();
     let listener = listener.and_then(|name| admin.listeners.borrow().find_context(name));
     let as_whom = describe_user(admin.listeners.borrow().user_of(&session).as_deref());
-    let from = match (info.address(), &info.listener) {
+    let from = match (info.address(), info.shown_listener()) {
         (Some(address), Some(name)) => format!("from {} on listener {name}, ", address.ip()),
         (None, Some(name)) => format!("on listener {name}, "),
         _ => String::new(),

@@ -28,7 +28,7 @@ pub fn describe(node: &str, record: &IncidentRecord) -> Incident {
         client_id: incident.client_id.clone(),
         user: incident.user.clone(),
         address: incident.address.map(|address| address.to_string()),
-        listener: Some(incident.listener.clone()),
+        listener: Some(incident.shown_listener().map(Into::into)),
         node: Some(node.into()),
         topic: incident.topic.clone(),
         reason: capitalize(incident.event),

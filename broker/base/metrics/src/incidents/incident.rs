@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// Maximum length in bytes of a logged client ID, user name or topic. Longer ones are truncated.
 pub(super) const MAX_TEXT_BYTES: usize = 256;
@@ -19,8 +20,10 @@ pub struct Incident {
     pub user: Option<String>,
     /// IP address of the client.
     pub address: Option<IpAddr>,
-    /// Listener that the client connected to.
+    /// Listener of this node that serves the client.
     pub listener: Option<String>,
+    /// Name that the listener has on the node that relays the client, if it differs from `listener`.
+    pub relay_listener: Option<Arc<str>>,
     /// Topic name or topic filter of the refused request or dropped message.
     pub topic: Option<String>,
     /// Reason for the refusal or drop, with the responsible configuration key or line. Includes a remedy if it isn't
@@ -35,12 +38,17 @@ pub struct Incident {
 }
 
 impl Incident {
+    /// Returns the name of the listener that the client has connected to, which can be on another node.
+    pub fn shown_listener(&self) -> Option<&str> {
+        self.relay_listener.as_deref().or(self.listener.as_deref())
+    }
+
     pub(super) fn log(&self, message_suffix: fmt::Arguments<'_>) {
         tracing::warn!(
             client_id = self.client_id,
             user = self.user,
             address = self.address.map(tracing::field::display),
-            listener = self.listener,
+            listener = self.shown_listener(),
             topic = self.topic,
             cause = self.cause,
             "{}{message_suffix}",

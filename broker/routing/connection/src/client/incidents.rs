@@ -304,6 +304,7 @@ impl Client {
                 .map(Into::into),
             address: self.address().map(|address| address.ip()),
             listener: Some(self.listener.name.to_string()),
+            relay_listener: self.session.client_info().relay_listener,
             topic: (!topic.is_empty()).then(|| topic.into()),
             cause,
             ..Incident::default()

@@ -52,7 +52,15 @@ impl ConnectingClient {
         } = authenticated;
         let listener = self.listener;
         if limits.log_connections && continuation.is_none() {
-            log_connect(&listener, &self.peer, &negotiated, &principal, &attached);
+            let name = self.relay_listener.as_ref().unwrap_or(&listener.name);
+            log_connect(
+                &listener,
+                name,
+                &self.peer,
+                &negotiated,
+                &principal,
+                &attached,
+            );
         }
         let worker = self.worker;
         let mut out = Vec::new();
@@ -159,6 +167,7 @@ impl ConnectingClient {
 
 fn log_connect(
     listener: &ListenerContext,
+    listener_name: &str,
     peer: &Peer,
     negotiated: &Negotiated,
     principal: &Principal,
@@ -169,7 +178,7 @@ fn log_connect(
         client_id = principal.client_id(),
         user = user.as_deref(),
         address = peer.address.map(tracing::field::display),
-        listener = %listener.name,
+        listener = %listener_name,
         protocol = %peer.protocol,
         version = ?negotiated.version,
         clean_start = negotiated.clean_start,

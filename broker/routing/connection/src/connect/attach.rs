@@ -291,6 +291,7 @@ impl ConnectingClient {
             user: user.map(Into::into),
             address,
             listener: Some(self.listener.name.to_string()),
+            relay_listener: self.relay_listener.clone(),
             topic: None,
             cause: match previous_user {
                 Some(name) => {
@@ -313,6 +314,7 @@ impl ConnectingClient {
         ClientInfo {
             user: principal.shared_username().cloned(),
             listener: Some(self.listener.name.clone()),
+            relay_listener: self.relay_listener.clone(),
             since: self.worker.now().wall,
             version: Some(negotiated.version),
             is_relayed: self.is_relayed,

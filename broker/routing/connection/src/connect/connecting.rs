@@ -41,6 +41,8 @@ pub(crate) struct ConnectingClient {
     /// Authentication result of another cluster node, if that node relays the client to this one.
     pub pre_authenticated: Option<Box<PreAuthenticated>>,
     pub is_relayed: bool,
+    /// Name that the listener has on the relaying node, if it differs from its name on this node.
+    pub relay_listener: Option<Arc<str>>,
     /// Number that distinguishes this connection from others of the same session. Newer connections have greater
     /// numbers. 0 until the client has sent data.
     pub number: u64,
@@ -229,6 +231,7 @@ impl ConnectingClient {
                 .map(|login| login.user.clone()),
             address,
             listener: Some(self.listener.name.to_string()),
+            relay_listener: self.relay_listener.clone(),
             topic: None,
             cause: match details {
                 Some(details) => format!("{failure}; {details}"),

@@ -106,6 +106,7 @@ fn add_details(
             user: principal.username().map(Into::into),
             address: connecting.peer.address.map(|address| address.ip()),
             listener: Some(connecting.listener.name.to_string()),
+            relay_listener: connecting.relay_listener.clone(),
             cause: truncated_event_cause(),
             ..Incident::default()
         });

@@ -90,7 +90,9 @@ impl ConnectingClient {
         let may_be_foreign = self.session_may_be_foreign(negotiated, grant)?;
         let is_sent_back = self.is_relayed && may_be_foreign && self.replaces_session(negotiated);
         let relay_id = (negotiated.session_expiry > 0).then(|| sessions.relays().next_id());
+        let is_unnamed = self.listener.name != self.listener.key;
         let pre_authenticated = PreAuthenticated {
+            listener_name: is_unnamed.then(|| self.listener.name.clone()),
             relay_id,
             certificate: certificate.cloned(),
             certificate_serial: self.certificate_serial.clone(),

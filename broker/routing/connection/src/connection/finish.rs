@@ -213,10 +213,12 @@ impl Connection {
         let client = &self.client;
         let address = client.address();
         if client.listener.limits.load().log_connections {
+            let relay_listener = client.session.client_info().relay_listener;
+            let listener = relay_listener.as_ref().unwrap_or(&client.listener.name);
             tracing::info!(
                 client_id = client.permissions.principal.client_id(),
                 address = address.map(tracing::field::display),
-                listener = %client.listener.name,
+                %listener,
                 protocol = %client.protocol,
                 cause = &*cause,
                 "client disconnected"

@@ -1,11 +1,10 @@
 //! Interface for asking whether a client may read a message, before the message enters its queue.
 
 use std::any::Any;
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use dunlin_codec::Qos;
-use dunlin_metrics::WorkerCounters;
+use dunlin_metrics::{Incident, WorkerCounters};
 use dunlin_time::{Clock, Monotonic};
 
 /// Read permissions of a session's client, whether it is connected or offline. Any thread that publishes calls it.
@@ -13,11 +12,12 @@ pub trait ReadAccess: Any + Send + Sync {
     /// Decides whether the client may read a message. Calls plugins only through `plugin_time`.
     fn check(&self, request: ReadRequest<'_>, plugin_time: &mut PluginTime) -> ReadDecision;
 
-    /// Logs that the client at `address` doesn't get a message, because it may not read the topic.
+    /// Logs that the client doesn't get a message, because it may not read the topic. `origin` returns an incident with
+    /// the client's address and the listener of its relay.
     fn report_denied(
         &self,
         topic: &str,
-        address: &dyn Fn() -> Option<IpAddr>,
+        origin: &dyn Fn() -> Incident,
         counters: &WorkerCounters,
         plugin_time: &mut PluginTime,
     );

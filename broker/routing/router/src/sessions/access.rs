@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use dunlin_codec::Qos;
 use dunlin_journal::ClientIdentity;
-use dunlin_metrics::{Counter, WorkerCounters};
+use dunlin_metrics::{Counter, Incident, WorkerCounters};
 use dunlin_session::Delivery;
 use dunlin_topic::SubscriptionBuf;
 
@@ -184,7 +184,14 @@ pub(crate) fn report_denied(
 ) {
     counters.add(Counter::DeliveriesDenied, 1);
     if let Some(permissions) = SessionAccess::of(session) {
-        let address = || session.client_info().address.map(|(ip, _)| ip);
-        permissions.report_denied(topic, &address, counters, time);
+        let origin = || {
+            let client = session.client_info();
+            Incident {
+                address: client.address.map(|(ip, _)| ip),
+                relay_listener: client.relay_listener,
+                ..Incident::default()
+            }
+        };
+        permissions.report_denied(topic, &origin, counters, time);
     }
 }

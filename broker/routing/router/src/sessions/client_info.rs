@@ -16,6 +16,9 @@ pub struct ClientInfo {
     pub user: Option<Arc<str>>,
     /// Name of the client's listener. `None` if the session was restored from a store without the client's identity.
     pub listener: Option<Arc<str>>,
+    /// Name that the client's listener has on the relaying node, if it differs from `listener`. It is only for display,
+    /// and is not stored.
+    pub relay_listener: Option<Arc<str>>,
     /// IP address and port of the client; `None` for a unix socket.
     pub address: Option<(IpAddr, u16)>,
     /// Time of the last connect or disconnect.
@@ -65,24 +68,25 @@ pub(super) struct PackedClientInfo {
 }
 
 /// Listener and certificate of a client. Has the size of the listener's name, so that only sessions with a certificate
-/// need memory for it.
+/// or a second name need memory for them.
 #[derive(Clone)]
 enum Origin {
     Listener(Arc<str>),
-    /// Client with a certificate, or `None` if the listener is unknown.
-    Certified(Option<Arc<CertifiedOrigin>>),
+    /// Client with a certificate or a relay's listener, or `None` if the listener is unknown.
+    Detailed(Option<Arc<DetailedOrigin>>),
 }
 
-struct CertifiedOrigin {
+struct DetailedOrigin {
     listener: Arc<str>,
-    serial: Arc<dyn Any + Send + Sync>,
+    relay_listener: Option<Arc<str>>,
+    serial: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 const _: () = assert!(size_of::<Origin>() == size_of::<Arc<str>>());
 
 impl Default for Origin {
     fn default() -> Self {
-        Origin::Certified(None)
+        Origin::Detailed(None)
     }
 }
 
@@ -127,11 +131,15 @@ impl From<ClientInfo> for PackedClientInfo {
             Some(Revocation::Session) => SESSION_REVOKED,
         };
         let flags = (u32::from(info.is_relayed) * RELAYED) | (u32::from(info.is_local) * LOCAL);
-        let origin = match (info.listener, info.certificate_serial) {
-            (None, _) => Origin::default(),
-            (Some(listener), None) => Origin::Listener(listener),
-            (Some(listener), Some(serial)) => {
-                Origin::Certified(Some(Arc::new(CertifiedOrigin { listener, serial })))
+        let origin = match (info.listener, info.relay_listener, info.certificate_serial) {
+            (None, ..) => Origin::default(),
+            (Some(listener), None, None) => Origin::Listener(listener),
+            (Some(listener), relay_listener, serial) => {
+                Origin::Detailed(Some(Arc::new(DetailedOrigin {
+                    listener,
+                    relay_listener,
+                    serial,
+                })))
             }
         };
         PackedClientInfo {
@@ -153,12 +161,14 @@ impl From<PackedClientInfo> for ClientInfo {
         let ip = packed.ip;
         let port = packed.port;
         let origin = packed.origin;
-        let (listener, certificate_serial) = match origin {
-            Origin::Listener(listener) => (Some(listener), None),
-            Origin::Certified(Some(origin)) => {
-                (Some(origin.listener.clone()), Some(origin.serial.clone()))
-            }
-            Origin::Certified(None) => (None, None),
+        let (listener, relay_listener, certificate_serial) = match origin {
+            Origin::Listener(listener) => (Some(listener), None, None),
+            Origin::Detailed(Some(origin)) => (
+                Some(origin.listener.clone()),
+                origin.relay_listener.clone(),
+                origin.serial.clone(),
+            ),
+            Origin::Detailed(None) => (None, None, None),
         };
         ClientInfo {
             revocation,
@@ -171,6 +181,7 @@ impl From<PackedClientInfo> for ClientInfo {
             password_version: packed.password_version,
             user: packed.user,
             listener,
+            relay_listener,
             certificate_serial,
         }
     }
@@ -204,5 +215,10 @@ impl ClientInfo {
     /// Returns the address of the client; `None` for a unix socket.
     pub fn address(&self) -> Option<SocketAddr> {
         self.address.map(SocketAddr::from)
+    }
+
+    /// Returns the name of the listener that the client has connected to, which can be on another node.
+    pub fn shown_listener(&self) -> Option<&str> {
+        self.relay_listener.as_deref().or(self.listener.as_deref())
     }
 }
