@@ -2,7 +2,9 @@
 
 use std::io;
 
-use dunlin_log::{Directory, EndState, LogEnd, OpenError, OutdatedMark, SegmentImage};
+use dunlin_log::{
+    Directory, EndState, LogEnd, OpenError, OutdatedMark, SegmentImage, segment_name,
+};
 use dunlin_store::{DiskStore, inspect};
 
 use super::error::StorageError;
@@ -43,14 +45,22 @@ fn open_and_recover_log_end(
     let end =
         LogEnd::examine(directory).map_err(OpenError::during("reading the end of the log"))?;
     if end.state == EndState::Lost {
+        // The damage is newer than the comparison with the other copies. Opening the log would hide the loss, and the
+        // replicas would then be shortened too. The next start fetches the end from them.
+        if CopyRole::of(directory.path()) != CopyRole::Only {
+            return Err(OpenError::Damaged {
+                file: segment_name(end.valid.segment),
+                offset: end.valid.offset,
+                reason: "the log lacks committed changes".into(),
+            });
+        }
         // This fails if more than the end of the log is damaged. In that case, no file may be changed before the repair.
         let state = inspect(directory, &mut |_| ())?.state;
         let copy = session_file::read(directory.path());
         let has_lost_sessions = copy.is_ok_and(|copy| copy.is_ahead_of(&state));
         drop(state);
-        let has_later_changes = CopyRole::of(directory.path()) == CopyRole::Only
-            && has_valid_batches_after_damage(directory, &end)
-                .map_err(OpenError::during("reading the end of the log"))?;
+        let has_later_changes = has_valid_batches_after_damage(directory, &end)
+            .map_err(OpenError::during("reading the end of the log"))?;
         // A repair loses no more data than cutting off the damaged end would. It also restores the lost sessions, so that no
         // stream starts at offset 0 again.
         if has_lost_sessions || has_later_changes {
@@ -149,5 +159,43 @@ fn note_loss(directory: &Directory, description: &str) {
             "cannot write damaged/lost.txt, which records that a damaged store has lost data, so the alarm \"Stored \
              data was lost\" may be missing from the dashboard; see the previous log entries for the loss"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, File};
+    use std::sync::Arc;
+
+    use dunlin_log::{Log, LogReplica, Options, Urgency};
+    use dunlin_router::ports::Store;
+    use tempfile::TempDir;
+
+    use super::*;
+
+    #[test]
+    fn a_member_only_gives_up_the_end_of_its_log_after_the_other_copies_were_asked() {
+        let data = TempDir::new().unwrap();
+        let path = data.path();
+        fs::create_dir(path.join("cluster")).unwrap();
+        let directory = Arc::new(Directory::open_unlocked(path).unwrap());
+        let disk = directory.clone();
+        let log = Log::open(disk, Options::default(), &mut |_, _| Ok(()), &mut |_| ()).unwrap();
+        log.append(b"change", Urgency::Now);
+        log.commit_all().unwrap();
+        drop(log);
+        let segment = File::options().write(true).open(path.join(segment_name(1)));
+        segment.unwrap().set_len(LogReplica::HEADER_BYTES).unwrap();
+        let mut read = || DiskStore::open(directory.clone(), Options::default(), &mut |_| ());
+
+        let refused = open(&directory, true, &mut read);
+        assert!(
+            matches!(refused, Err(StorageError::Open(_, advice)) if advice.contains("Start the node"))
+        );
+        assert_eq!(LogEnd::examine(&*directory).unwrap().state, EndState::Lost);
+        assert!(!OutdatedMark(&*directory).exists().unwrap());
+
+        repair::mark_unrepairable(path, true).unwrap();
+        assert!(open(&directory, false, &mut read).unwrap().has_reset_ids());
     }
 }
