@@ -268,6 +268,16 @@ impl<H: FailoverHost> FailoverCoordinator<H> {
                 let remove = Command::Remove { node: instance };
                 self.node.propose(remove).await.map_err(io::Error::other)
             }
+            UpkeepTask::ReportLost(instance) => {
+                tracing::error!(
+                    node = %instance,
+                    "the data of a failover instance (the process that served the sessions of another node) is \
+                     missing from data_dir, and no node has a current replica, so these sessions are unavailable; put \
+                     the data back, or continue from an outdated copy with `dunlin cluster remove --with-sessions \
+                     {instance}`, which loses the changes that this copy lacks"
+                );
+                Ok(())
+            }
             // The owner may have opened a stream while an earlier task ran.
             UpkeepTask::DeleteReplica(store) if self.node.replica_streams().was_opened(store) => {
                 Ok(())

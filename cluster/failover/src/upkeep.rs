@@ -38,6 +38,9 @@ pub(crate) enum UpkeepTask {
     /// Remove the instance with this ID from the cluster, because its directory is gone. This assigns its store to the
     /// returning node.
     RemoveLost(NodeId),
+    /// Log that the directory of the instance with this ID is gone, and that its store has no current replica. Only the
+    /// operator can decide to continue from an outdated one.
+    ReportLost(NodeId),
     DeleteReplica(StoreId),
 }
 
@@ -57,6 +60,8 @@ pub(crate) struct Upkeep {
     takeovers: BTreeMap<StoreId, (usize, Instant)>,
     /// Inherited stores that [`Upkeep::take_missing_replicas`] has returned.
     reported_missing: BTreeSet<StoreId>,
+    /// Instances for which [`UpkeepTask::ReportLost`] was returned.
+    reported_lost: BTreeSet<NodeId>,
 }
 
 impl Upkeep {
@@ -118,12 +123,29 @@ impl Upkeep {
                 Err(_) => {}
             }
         }
-        let lost = view
-            .state
-            .stores()
-            .filter(|(id, store)| has_lost_instance(view, instances, *id, store));
-        tasks.extend(lost.map(|(_, store)| UpkeepTask::RemoveLost(store.owner)));
+        tasks.extend(self.tasks_for_lost_instances(view, instances));
         tasks.extend(self.due_deletions(view, idle_replicas, now));
+        tasks
+    }
+
+    fn tasks_for_lost_instances(
+        &mut self,
+        view: &ClusterView,
+        instances: &[InstanceState],
+    ) -> Vec<UpkeepTask> {
+        let mut tasks = Vec::new();
+        for (id, store) in view.state.stores() {
+            if !has_lost_instance(view, instances, store) {
+                continue;
+            }
+            // A follower takes the store over, but the returning node waits for the instance as long as its parent is up.
+            let returning = view.state.preferred_owner(id);
+            if returning.is_some_and(|returning| store.followers == [returning.node.id]) {
+                tasks.push(UpkeepTask::RemoveLost(store.owner));
+            } else if store.followers.is_empty() && self.reported_lost.insert(store.owner) {
+                tasks.push(UpkeepTask::ReportLost(store.owner));
+            }
+        }
         tasks
     }
 
@@ -207,12 +229,10 @@ impl Upkeep {
 }
 
 /// Returns whether a store belongs to a failover instance whose directory this machine has lost, for example in a
-/// rollback, while the returning node has the only current replica. No node could serve such a store: the instance can't
-/// be restarted, and the returning node waits for it as long as its parent is up.
+/// rollback. Such an instance can't be restarted.
 fn has_lost_instance(
     view: &ClusterView,
     instances: &[InstanceState],
-    id: StoreId,
     store: &SessionStore,
 ) -> bool {
     let state = &*view.state;
@@ -223,9 +243,6 @@ fn has_lost_instance(
         // A new instance gets its directory after it was added to the cluster.
         && !state.is_failover_pending(store.owner, view.me)
         && instances.iter().all(|instance| instance.id != store.owner)
-        && state
-            .preferred_owner(id)
-            .is_some_and(|returning| store.followers == [returning.node.id])
 }
 
 /// Returns whether a node must keep its replica of a store: the replica is in use, is going to be used again, or may be
@@ -280,7 +297,11 @@ mod tests {
 
         let mut without_replica = state.clone();
         mark_down(&mut without_replica, id(4));
-        assert_eq!(tasks(&without_replica, 1, &[]), []);
+        let view = view_of(&without_replica, 1);
+        let mut upkeep = Upkeep::default();
+        let mut poll = || upkeep.poll(&view, &[], &[], Instant::now());
+        assert_eq!(poll(), [UpkeepTask::ReportLost(id(4))]);
+        assert_eq!(poll(), []);
 
         follow(&mut state, store, 4, 2);
         assert_eq!(tasks(&state, 1, &[]), []);
