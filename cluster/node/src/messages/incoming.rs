@@ -10,8 +10,8 @@ use dunlin_meta::{Epoch, NodeId};
 use dunlin_peer::{Channel, ReturnPath, Transport};
 use dunlin_router::ports::{Commit, Forwarder as _, ShareOutcome};
 use dunlin_router::{
-    Dispatch, FullQueue, Origin, Publication, Published, QueueFillLevel, RepeatFilter, Router,
-    Session,
+    Dispatch, FullQueue, Origin, Publication, Published, QueueFillLevel, Recipients, RepeatFilter,
+    Router, Session,
 };
 use dunlin_session::{Message, MessageParts};
 use dunlin_time::Monotonic;
@@ -184,10 +184,15 @@ impl Incoming {
                         .publishers
                         .record_message_and_check_rare_publisher(message.publisher);
                 let mut published = match envelope.shared {
-                    None if repeats.is_redundant(&message) => continue,
                     None => {
+                        // A redundant event is published to nobody. Skipping it would leave a gap in the numbers.
+                        let recipients = if repeats.is_redundant(&message) {
+                            Recipients::RetainedOnly
+                        } else {
+                            envelope.recipients
+                        };
                         let origin = Origin::Forwarded {
-                            recipients: envelope.recipients,
+                            recipients,
                             is_retained: envelope.stamp.is_some(),
                             stored_in: envelope.stored_in,
                             number,
@@ -356,5 +361,98 @@ impl DeliveryState {
             }
         };
         Ok(self.dispatch.publish_message(&message_copy, origin))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU64;
+
+    use dunlin_codec::{RetainHandling, SubscriptionOptions};
+    use dunlin_router::{SubscribeOutcome, SubscribeRequest};
+    use dunlin_session::{MessageNumber, SessionId};
+    use dunlin_time::{Clock, WallTime};
+    use dunlin_topic::SubscriptionBuf;
+
+    use super::*;
+    use crate::frames::messages::{Envelope, put_message};
+    use crate::testing::{Broker, id};
+
+    const TOPIC: &str = "$SYS/brokers/two/clients/pump/connected";
+
+    fn subscribe(broker: &Broker, session: &Arc<Session>) {
+        let request = SubscribeRequest {
+            subscription: SubscriptionBuf::new(TOPIC).expect("a valid filter"),
+            options: SubscriptionOptions {
+                qos: Qos::AtLeastOnce,
+                no_local: false,
+                retain_as_published: false,
+                retain_handling: RetainHandling::SendAtSubscribe,
+            },
+            identifier: None,
+            unchecked: false,
+        };
+        let dispatch = broker.dispatch.borrow();
+        let outcome = broker
+            .router
+            .subscribe(session, request, dispatch.counters());
+        assert!(matches!(outcome, SubscribeOutcome::Done(_)));
+    }
+
+    /// Returns the connect event of a client's connection with this `seq`.
+    fn event(seq: u64) -> String {
+        format!(
+            r#"{{"clientid":"pump","protocol":"tcp","proto_name":"MQTT","proto_ver":5,"keepalive":0,"clean_start":true,
+            "expiry_interval":0,"receive_maximum":1,"connected_at":1,"ts":1,"connected":true,"seq":{seq},"node":"two",
+            "listener":"tcp"}}"#
+        )
+    }
+
+    fn message(payload: &str) -> MessageParts<'_> {
+        MessageParts {
+            publisher: SessionId::new(0, 1),
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            expires: None,
+            topic: TOPIC,
+            forwarded: &[],
+            provenance: &[],
+            payload: payload.as_bytes(),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_redundant_event_leaves_no_gap_in_the_numbers() {
+        let broker = Broker::start();
+        let session = broker.connect(&Arc::from("reader")).await;
+        subscribe(&broker, &session);
+        let routing = Arc::new(RoutingTable::new(id(1), Clock::start(), Arc::default()));
+        let forwarder = Forwarder::new(routing.clone(), REFORWARDING_THREAD_NUMBER);
+        let transport = broker.transport.clone();
+        let (incoming, _confirmations) =
+            Incoming::new(id(1), broker.router.clone(), routing, transport, forwarder);
+
+        let header = BatchHeader {
+            first_message: Some(MessageNumber {
+                sequence: NonZeroU64::MIN,
+                position: 1,
+            }),
+            ..BatchHeader::default()
+        };
+        let mut batch = Vec::new();
+        // Only its number identifies the first message as a repeat. The third one is redundant.
+        for payload in ["no event".into(), event(10), event(10), event(12)] {
+            put_message(
+                &message(&payload),
+                Envelope::default(),
+                WallTime(0),
+                &mut batch,
+            );
+        }
+        for _ in 0..2 {
+            let received = incoming.receive(id(2), header, Reader(&batch), None);
+            received.expect("a valid batch");
+            assert_eq!(session.queued_and_reserved(), 3);
+        }
     }
 }
