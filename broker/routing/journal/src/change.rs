@@ -156,7 +156,7 @@ pub enum Change<'a> {
     /// offsets.
     StreamNamed(StreamName),
     /// Messages of another node have arrived, and this record or earlier ones have all their stored deliveries. Needs
-    /// cluster version 7. Compaction drops the change, because only the latest messages can be sent again.
+    /// cluster version 7.
     NumbersReceived {
         sequence: NonZeroU64,
         range: ReceivedRange,

@@ -1,11 +1,12 @@
 //! Writes the live data of old log segments again, so that the segments can be removed.
 
 use std::borrow::Cow;
+use std::num::NonZeroU64;
 
 use dunlin_session::{MessageId, SessionId};
 
 use crate::state::message_bytes;
-use crate::{Change, StoreState, StreamName};
+use crate::{Change, ReceivedRange, StoreState, StreamName};
 
 /// The item that [`StoreState::rewrite_next`] has encoded, so that it can be written to the log again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +17,8 @@ pub enum CompactionItem {
     LongSession(SessionId),
     Clock,
     StreamName(StreamName),
+    /// The received messages of another node's sequence.
+    Received(NonZeroU64, ReceivedRange),
     /// Nothing was encoded, because the next item of the segment was deleted or written to another segment since.
     Obsolete,
     /// Nothing was encoded, because the segment contains no more live data.
@@ -46,9 +49,9 @@ impl StoreState {
         sizes.try_fold(max_bytes, u64::checked_sub).is_some()
     }
 
-    /// Takes the next item written to `segment`: the last clock reading, a message, a session or a stream name. If no
-    /// newer segment has a copy of the item, encodes it into `out`, so that the caller can append it to the log again.
-    /// The caller must then call [`StoreState::record_move`].
+    /// Takes the next item written to `segment`: the last clock reading, a message, a session, a stream name or a
+    /// sequence. If no newer segment has a copy of the item, encodes it into `out`, so that the caller can append it to
+    /// the log again. The caller must then call [`StoreState::record_move`].
     pub fn rewrite_next(&mut self, segment: u64, out: &mut Vec<u8>) -> CompactionItem {
         if let Some((reading, _)) = self.clock.filter(|(_, written_to)| *written_to == segment) {
             Change::Clock(reading).write(out);
@@ -104,9 +107,31 @@ impl StoreState {
             }
             Change::StreamNamed(name).write(out);
             CompactionItem::StreamName(name)
+        } else if let Some(sequence) = contents.sequences.pop() {
+            self.rewrite_sequence(sequence, segment, out)
         } else {
             CompactionItem::SegmentDone
         }
+    }
+
+    /// Encodes the received range of a sequence into `out`, if its last record is in `segment`.
+    fn rewrite_sequence(
+        &mut self,
+        sequence: NonZeroU64,
+        segment: u64,
+        out: &mut Vec<u8>,
+    ) -> CompactionItem {
+        let known = self.received.get(&sequence);
+        let Some(&(range, _)) = known.filter(|(_, written_to)| *written_to == segment) else {
+            return CompactionItem::Obsolete;
+        };
+        // No node announces the end of a sequence, so those in the oldest segment make room for new ones.
+        if self.received.len() > ReceivedRange::MAX_SEQUENCES {
+            self.received.remove(&sequence);
+            return CompactionItem::Obsolete;
+        }
+        Change::NumbersReceived { sequence, range }.write(out);
+        CompactionItem::Received(sequence, range)
     }
 
     /// Records that the item encoded by [`StoreState::rewrite_next`] was written to the log segment `segment`.
@@ -126,6 +151,9 @@ impl StoreState {
                 }
             }
             CompactionItem::StreamName(name) => self.apply_one(Change::StreamNamed(name), segment),
+            CompactionItem::Received(sequence, range) => {
+                self.add_received(sequence, range, segment);
+            }
             CompactionItem::Clock => self.clock = self.clock.map(|(reading, _)| (reading, segment)),
             CompactionItem::LongSession(_)
             | CompactionItem::Obsolete

@@ -10,6 +10,10 @@ pub struct ReceivedRange {
 }
 
 impl ReceivedRange {
+    /// Maximum number of sequences whose ranges are remembered. Each process of another node has up to two for each of
+    /// its threads.
+    pub const MAX_SEQUENCES: usize = 4096;
+
     /// Returns the range of one position.
     pub fn of(position: u64) -> Self {
         ReceivedRange {

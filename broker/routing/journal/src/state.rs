@@ -5,6 +5,7 @@ mod feeds;
 mod messages;
 mod node_queues;
 mod preparation;
+mod received;
 mod retained;
 mod routine;
 mod session;
@@ -12,6 +13,7 @@ mod stored_message;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::num::NonZeroU64;
 
 use dunlin_session::{Message, MessageId, SessionId};
 use dunlin_time::ClockReading;
@@ -40,8 +42,8 @@ pub struct StoreState {
     pub with_arrivals: BTreeSet<SessionId>,
     /// Names of current and earlier streams, each with the log segment that contains it.
     pub stream_names: BTreeMap<StreamName, u64>,
-    /// Messages that earlier processes have received from each sequence of other nodes, as far as the log shows.
-    pub received: BTreeMap<u64, ReceivedRange>,
+    /// Received messages of each sequence of other nodes, and the log segment with the sequence's last record.
+    pub(crate) received: BTreeMap<NonZeroU64, (ReceivedRange, u64)>,
     pub files: BacklogFiles,
     pub feeds: FeedIndexes,
     pub node_queues: NodeQueues,
@@ -82,6 +84,7 @@ pub(crate) struct SegmentContents {
     pub sessions: Vec<SessionId>,
     pub loaded_pages: Vec<LoadedPage>,
     pub stream_names: Vec<StreamName>,
+    pub sequences: Vec<NonZeroU64>,
 }
 
 impl StoreState {
@@ -215,11 +218,7 @@ impl StoreState {
                     .push(name);
             }
             Change::NumbersReceived { sequence, range } => {
-                // The router remembers what this process receives.
-                if self.recovering {
-                    let known = self.received.entry(sequence.get()).or_default();
-                    *known = known.with(range);
-                }
+                self.add_received(sequence, range, segment);
             }
             Change::SessionSnapshot { session, record } => {
                 self.insert(session, record.into_owned(), segment)

@@ -9,9 +9,6 @@ use parking_lot::Mutex;
 
 use crate::store_log::StoreLog;
 
-/// Maximum number of remembered sequences. Each process of another node has up to two for each of its threads.
-const MAX_SEQUENCES: usize = 4096;
-
 /// Sequences from which messages have arrived.
 #[derive(Default)]
 pub(crate) struct Sequences(Mutex<Table>);
@@ -41,12 +38,12 @@ impl Sequences {
         if let Some(sequence) = table.by_id.get(&id) {
             return sequence.clone();
         }
-        if table.oldest_first.len() == MAX_SEQUENCES
+        if table.oldest_first.len() == ReceivedRange::MAX_SEQUENCES
             && let Some(oldest) = table.oldest_first.pop_front()
         {
             table.by_id.remove(&oldest);
         }
-        let recorded = store.received_before_start(id.get());
+        let recorded = store.received_range(id);
         let progress = Mutex::new(Progress {
             published: recorded,
             recorded,

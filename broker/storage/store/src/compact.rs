@@ -138,7 +138,8 @@ impl DiskStore {
     /// its live data.
     fn is_worth_compacting(&self, journal: &Journal, from: u64) -> bool {
         let (segments, bytes) = self.log.replayed_segment_count_and_bytes(from);
-        let is_large = segments > MIN_SEGMENTS && bytes > journal.state.live_bytes * 2;
+        let live_bytes = journal.state.live_bytes + journal.state.received_ranges_bytes();
+        let is_large = segments > MIN_SEGMENTS && bytes > live_bytes * 2;
         (is_large || from < journal.compaction.forced_before) && !journal.state.is_behind_log()
     }
 
@@ -274,10 +275,11 @@ enum Step {
 #[cfg(test)]
 mod tests {
     use std::borrow::Cow;
+    use std::num::NonZeroU64;
     use std::sync::Arc;
 
     use dunlin_codec::Qos;
-    use dunlin_journal::{Change, RetainedChange};
+    use dunlin_journal::{Change, ReceivedRange, RetainedChange};
     use dunlin_log::{MemoryDisk, Options};
     use dunlin_router::ports::Store;
     use dunlin_session::{Message, MessageParts};
@@ -359,6 +361,35 @@ mod tests {
         assert!(disk.log.segment_range().0 > before);
         disk.commit().unwrap();
         assert_eq!(open(&files.copy()).clock(), Some(reading));
+    }
+
+    #[test]
+    fn a_bounded_number_of_received_ranges_survives_compaction() {
+        let files = MemoryDisk::default();
+        let disk = open(&files);
+        let sequences = (1..).filter_map(NonZeroU64::new);
+        let sequences = sequences.take(ReceivedRange::MAX_SEQUENCES + 1);
+        for sequence in sequences.clone() {
+            for range in [7, 8].map(ReceivedRange::of) {
+                let change = Change::NumbersReceived { sequence, range };
+                disk.record(&[change], dunlin_router::ports::Urgency::Later);
+            }
+        }
+        while disk.commit().unwrap() {}
+        let (_, newest) = disk.log.segment_range();
+        for _ in 0..4 {
+            retain(&disk, "a", &vec![0; 200_000]);
+            disk.commit().unwrap();
+        }
+        retain(&disk, "a", b"small");
+        // The loop only ends if the ranges count as live data.
+        while disk.commit().unwrap() || disk.compact().unwrap() || disk.commit().unwrap() {}
+        assert!(disk.log.segment_range().0 > newest);
+
+        let crashed = open(&files.copy());
+        let whole = ReceivedRange { start: 7, end: 9 };
+        let kept = sequences.filter(|sequence| crashed.received_range(*sequence) == whole);
+        assert_eq!(kept.count(), ReceivedRange::MAX_SEQUENCES);
     }
 
     #[test]

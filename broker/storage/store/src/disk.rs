@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
+use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
@@ -340,9 +341,8 @@ impl Store for DiskStore {
         names.contains_key(&name) || names.len() >= StreamName::MAX_REMEMBERED
     }
 
-    fn received_before_start(&self, sequence: u64) -> ReceivedRange {
-        let received = &self.journal.lock().state.received;
-        received.get(&sequence).copied().unwrap_or_default()
+    fn received_range(&self, sequence: NonZeroU64) -> ReceivedRange {
+        self.journal.lock().state.received_range(sequence)
     }
 
     fn earlier_messages(&self) -> Option<&EarlierMessages> {

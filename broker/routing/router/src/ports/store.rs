@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
+use std::num::NonZeroU64;
 use std::task::Waker;
 
 use dunlin_journal::{
@@ -88,8 +89,8 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
-    /// Returns the messages of another node's sequence that earlier processes have recorded in this store.
-    fn received_before_start(&self, _sequence: u64) -> ReceivedRange {
+    /// Returns the messages of another node's sequence that are recorded in this store.
+    fn received_range(&self, _sequence: NonZeroU64) -> ReceivedRange {
         ReceivedRange::default()
     }
 

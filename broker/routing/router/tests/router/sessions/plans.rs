@@ -73,7 +73,7 @@ impl Store for CountingStore {
         Commit::default()
     }
 
-    fn received_before_start(&self, _: u64) -> ReceivedRange {
+    fn received_range(&self, _: std::num::NonZeroU64) -> ReceivedRange {
         *self.received.lock()
     }
 
