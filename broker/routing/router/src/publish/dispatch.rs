@@ -1,26 +1,26 @@
 //! Publishing of messages. Each thread has its own [`Dispatch`] for this.
 
+mod flush;
 mod numbered;
+mod owned;
+mod preview;
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use dunlin_codec::{Burst, BurstLimits, ReasonCode};
 use dunlin_journal::Change;
 use dunlin_metrics::WorkerCounters;
 use dunlin_session::{Delivery, Message, MessageParts};
 use dunlin_time::WallTime;
-use dunlin_topic::{CacheLimits, ListLimit, MatchCache, TopicName};
+use dunlin_topic::{CacheLimits, ListLimit, MatchCache};
 
 use super::burst::{self, PublishedBurst};
 use super::delay::{Delayed, NotAdmitted, Obstacle};
 use super::fan_out::FanOut;
 use super::plan::Plan;
-use super::routing_plan::RoutingPlan;
 use super::slices::SliceOutcome;
 use crate::acceptance::ProvenanceGenerator;
-use crate::ports::{Commit, OfflineDestination, PendingAcks};
 use crate::publication::{Origin, Publication, Published, Sender};
 use crate::publish::keyless::prefer_local_partition;
 use crate::queues::overflow::QueueFillLevel;
@@ -101,50 +101,6 @@ impl Dispatch {
     /// Returns this thread's metrics.
     pub fn counters(&self) -> &WorkerCounters {
         &self.fan_out.outbox.counters
-    }
-
-    /// Returns what [`Dispatch::publish`] would do with a message now: which clients and nodes get it, and whether it
-    /// is retained. Has no effect: nothing is queued, sent or counted, and the round-robin order of shared
-    /// subscriptions doesn't advance.
-    ///
-    /// The publisher's permissions and the checks of its connection are not included; see `dunlin-connection`. For a
-    /// message with unknown content, any payload that isn't empty will do: an empty one would clear the retained
-    /// message.
-    pub fn plan(&mut self, publication: &Publication<'_>) -> RoutingPlan {
-        self.preview(publication, |_, router, plan| {
-            RoutingPlan::new(plan, publication.origin, router)
-        })
-    }
-
-    /// Returns whether a full queue on any node would refuse a message now, without publishing the message. Reports that
-    /// queue if it is on this node.
-    pub fn would_refuse(&mut self, publication: &Publication<'_>) -> bool {
-        self.preview(publication, |fan_out, router, plan| {
-            match fan_out.find_refusal(router, plan) {
-                Some(NotAdmitted::Refuse(queue)) => fan_out.refuse(router, plan, queue).is_refused,
-                Some(NotAdmitted::Wait(_)) | None => false,
-            }
-        })
-    }
-
-    /// Plans a message without publishing it, and returns what `inspect` makes of the plan.
-    fn preview<T>(
-        &mut self,
-        publication: &Publication<'_>,
-        inspect: impl FnOnce(&mut FanOut, &Router, &Plan<'_>) -> T,
-    ) -> T {
-        let Dispatch {
-            router,
-            cache,
-            fan_out,
-            ..
-        } = self;
-        let topic = publication.topic;
-        let parts = publication.parts();
-        let origin = publication.origin;
-        let mut plan = Plan::new(router, cache, topic, &parts, origin, fan_out.is_for_peers);
-        fan_out.plan_remote(&mut plan, origin, true);
-        inspect(fan_out, router, &plan)
     }
 
     /// Queues a message for all matching subscriptions on this node, and forwards it to other nodes. Usually doesn't
@@ -393,161 +349,6 @@ impl Dispatch {
         has_done_much(&self.fan_out)
     }
 
-    /// Queues a message on this node for sessions on another node, which is unreachable or slow, or has not
-    /// acknowledged the message. Returns the position in the store's log that must be committed before the message is
-    /// safe.
-    pub fn queue_for_node(&mut self, message: &Message, offline: OfflineDestination) -> Commit {
-        let mut published = Published::default();
-        self.fan_out
-            .queue_and_record_for_node(&self.router, message, offline, &mut published);
-        // The message is moved from the mailbox into the queue now, because newer messages from other threads could
-        // otherwise overtake it.
-        self.router
-            .queues
-            .flush_mailboxes_from_thread(self.fan_out.outbox.thread);
-        published.commit
-    }
-
-    /// Publishes a message that had to wait. `waits_at` is the fill level of a subscriber's queue from which the
-    /// message waits again, or `None` if it can't wait for queues.
-    ///
-    /// # Errors
-    /// The message must wait longer.
-    pub fn retry(
-        &mut self,
-        message: &Message,
-        origin: Origin,
-        waits_at: Option<QueueFillLevel>,
-    ) -> Result<Published, Obstacle> {
-        self.publish_owned_message(message, origin, |fan_out, router, plan| {
-            fan_out.check_admission(router, plan, origin, waits_at)
-        })
-    }
-
-    /// Returns a copy of a message with a new provenance, as if this node had accepted the message just now.
-    pub(crate) fn accept(
-        &mut self,
-        message: MessageParts<'_>,
-        client_id: &str,
-        user_name: &str,
-    ) -> Message {
-        self.acceptor.clear_cached_time();
-        let provenance = self.acceptor.encode_next_provenance(client_id, user_name);
-        Message::new(
-            MessageParts {
-                forwarded: &message.expanded().0,
-                provenance,
-                ..message
-            },
-            &mut Vec::new(),
-        )
-    }
-
-    /// Publishes an existing message, such as a will or a message of the server, even if the store is busy.
-    pub fn publish_message(&mut self, message: &Message, origin: Origin) -> Published {
-        let published = self.publish_owned_message(message, origin, |_, _, _| None);
-        published.unwrap_or_default()
-    }
-
-    /// Publishes a message that is already copied out of its packet, unless `check_admission` returns a reason to delay
-    /// or refuse it.
-    fn publish_owned_message(
-        &mut self,
-        message: &Message,
-        origin: Origin,
-        check_admission: impl FnOnce(&mut FanOut, &Router, &Plan<'_>) -> Option<NotAdmitted>,
-    ) -> Result<Published, Obstacle> {
-        match origin.split_number() {
-            Some((number, origin)) => self.publish_once(number, message.topic(), |dispatch| {
-                dispatch.plan_and_execute(message, origin, check_admission)
-            }),
-            None => self.plan_and_execute(message, origin, check_admission),
-        }
-    }
-
-    fn plan_and_execute(
-        &mut self,
-        message: &Message,
-        origin: Origin,
-        check_admission: impl FnOnce(&mut FanOut, &Router, &Plan<'_>) -> Option<NotAdmitted>,
-    ) -> Result<Published, Obstacle> {
-        if let Origin::Node { .. } = origin {
-            let router = &self.router;
-            router
-                .queues
-                .flush_mailboxes_from_thread(router.settings().workers);
-        }
-        let Ok(topic) = TopicName::new_bounded(message.topic(), usize::MAX) else {
-            return Ok(Published::default());
-        };
-        let Dispatch {
-            router,
-            cache,
-            fan_out,
-            ..
-        } = self;
-        let parts = message.parts();
-        let mut plan = Plan::new(router, cache, topic, &parts, origin, fan_out.is_for_peers);
-        fan_out.plan_remote(&mut plan, origin, false);
-        match check_admission(fan_out, router, &plan) {
-            None => {}
-            Some(NotAdmitted::Wait(obstacle)) => return Err(obstacle),
-            Some(NotAdmitted::Refuse(queue)) => return Ok(fan_out.refuse(router, &plan, queue)),
-        }
-        fan_out.clear_retained_if_limit_reached(router, &plan);
-        Ok(fan_out.execute(router, message, plan, origin))
-    }
-
-    /// Delivers a message from another node to one member of the shared subscription `$share/name/filter`. Returns
-    /// `None` if this node has no members, or if none of them accepts the message and other nodes have members.
-    pub fn publish_to_group(&mut self, message: &Message, subscription: &str) -> Option<Published> {
-        self.fan_out
-            .route_to_group(&self.router, subscription, message)
-    }
-
-    /// Handles a message for the shared subscription `$share/name/filter` that no member on any node has accepted. If a
-    /// member on this node makes progress, it gets the message even though this exceeds its queue limits. Otherwise the
-    /// message is counted as dropped, or as denied if no member on this node may read it. Returns the position in the
-    /// store's log that must be committed.
-    pub fn queue_on_full_member_or_drop(
-        &mut self,
-        message: &Message,
-        subscription: &str,
-    ) -> Commit {
-        let group = self.router.subscriptions.groups.find(subscription);
-        self.fan_out
-            .queue_on_full_member_or_drop(&self.router, group.as_deref(), message)
-    }
-
-    /// Requests acknowledgements from other nodes for all messages published so far, and returns the counter of those
-    /// that are still missing.
-    pub fn request_all_acks(&mut self) -> Option<Arc<PendingAcks>> {
-        self.request_acks_for_all_forwarded_messages();
-        self.take_pending_acks()
-    }
-
-    /// Requests acknowledgements from other nodes for all messages published so far. The next
-    /// [`Dispatch::take_pending_acks`] returns their counter.
-    pub fn request_acks_for_all_forwarded_messages(&mut self) {
-        if let Some(forwarder) = &mut self.fan_out.forwarder {
-            forwarder.request_all_acks();
-        }
-    }
-
-    /// Returns the counter of acknowledgements that other nodes still owe for messages published since the last call.
-    pub fn take_pending_acks(&mut self) -> Option<Arc<PendingAcks>> {
-        self.fan_out.forwarder.as_mut()?.take_pending_acks()
-    }
-
-    /// Flushes the messages that a session's connection has published on this thread, so that they are delivered before
-    /// those of the client's next connection.
-    pub(crate) fn connection_ended(&mut self, session: &Session) {
-        self.flush_mailboxes();
-        if let Some(forwarder) = &mut self.fan_out.forwarder {
-            forwarder.connection_ended(&session.client_id, session.id);
-        }
-    }
-
     /// Passes the queued shared subscription messages of an ended session to other members, and drops its other
     /// messages. See [`FanOut::redistribute`].
     pub(crate) fn redistribute(
@@ -572,73 +373,6 @@ impl Dispatch {
         let router = &self.router;
         self.fan_out
             .redistribute_copy(router, deliveries, left_groups, removal);
-    }
-
-    /// Moves messages that this thread has put into mailboxes of other threads into the sessions' queues immediately,
-    /// and sends messages to other nodes.
-    pub(crate) fn flush_mailboxes(&mut self) {
-        self.router
-            .queues
-            .flush_mailboxes_from_thread(self.fan_out.outbox.thread);
-        if let Some(forwarder) = &mut self.fan_out.forwarder {
-            forwarder.flush();
-        }
-    }
-
-    /// Wakes the workers for whose sessions this thread has new deliveries. Call it at the end of each poll of a
-    /// connection.
-    ///
-    /// On a worker thread, sending the published messages to other nodes and starting their commit is left to
-    /// [`Dispatch::poll_mailboxes`], which runs after all ready connections, so that their messages share one batch.
-    /// Other threads send and commit immediately.
-    pub fn flush(&mut self) {
-        self.router.ticks().note_activity();
-        self.flush_without_activity();
-    }
-
-    /// Like [`Dispatch::flush`], but leaves the process [idle](crate::Ticks). For periodic tasks.
-    #[inline]
-    pub fn flush_without_activity(&mut self) {
-        let queues = &self.router.queues;
-        self.acceptor.clear_cached_time();
-        self.fan_out.scanned = 0;
-        self.fan_out.plugin_time.reset();
-        self.fan_out.outbox.wake_workers(queues);
-        let thread = self.fan_out.outbox.thread;
-        if thread == self.router.settings().workers {
-            self.flush_forwarder_and_commit();
-        } else if self.fan_out.pace.urgent.is_some()
-            || self
-                .fan_out
-                .forwarder
-                .as_ref()
-                .is_some_and(|forwarder| forwarder.has_unsent())
-        {
-            queues.wake(thread);
-        }
-    }
-
-    /// Sends the collected messages to other nodes, and starts their commit if a publisher needs it at once.
-    fn flush_forwarder_and_commit(&mut self) {
-        if let Some(forwarder) = &mut self.fan_out.forwarder {
-            forwarder.flush();
-        }
-        if let Some(commit) = self.fan_out.pace.urgent.take() {
-            self.router.store.expedite(commit);
-        }
-    }
-
-    /// Moves deliveries from other threads into the queues of this worker's sessions, and sends messages to other
-    /// nodes. Returns `Ready` if there was something to do; then poll again.
-    pub fn poll_mailboxes(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let queues = &self.router.queues;
-        let outbox = &self.fan_out.outbox;
-        let woken = queues.poll_worker_wakeup(outbox.thread, context.waker());
-        if woken.is_ready() {
-            queues.flush_mailboxes_to_worker(outbox.thread);
-            self.flush_forwarder_and_commit();
-        }
-        woken
     }
 
     /// Removes some outdated entries from the cache of topic lookups. Call it periodically.
