@@ -144,7 +144,7 @@ fn batches_and_their_answers_have_the_bytes_of_version_1() {
         epoch: Epoch(300),
         receiver_epoch: Epoch(5),
         thread: 6,
-        number: 7,
+        batch_id: 7,
         first_message: None,
     };
     let mut batch = Vec::new();
@@ -191,7 +191,7 @@ fn a_numbered_batch_has_the_bytes_of_version_7() {
         epoch: Epoch(4),
         receiver_epoch: Epoch(5),
         thread: 6,
-        number: 7,
+        batch_id: 7,
         first_message: number(8),
     };
     let mut batch = Vec::new();

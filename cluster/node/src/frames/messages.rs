@@ -23,8 +23,8 @@ pub(crate) struct BatchHeader {
     /// Number of the sender's lane, an ordered sequence of batches. Despite the field's name, this is not a thread
     /// number: each sending thread has two lanes with different numbers.
     pub thread: u16,
-    /// Sequence number of the batch in its lane, or 0 if the batch needs no confirmation.
-    pub number: u64,
+    /// Position of the batch in its lane, counted from 1, or 0 if the batch needs no confirmation.
+    pub batch_id: u64,
     /// Number of the batch's first [numbered](Envelope::is_numbered) message. The others follow without a gap. `None`
     /// before cluster version 7, and if the batch has no such message.
     pub first_message: Option<MessageNumber>,
@@ -70,7 +70,7 @@ impl BatchHeader {
         self.epoch.put(out);
         self.receiver_epoch.put(out);
         self.thread.put(out);
-        self.number.put(out);
+        self.batch_id.put(out);
         if let Some(first) = self.first_message {
             first.sequence.get().put(out);
             first.position.put(out);
@@ -192,7 +192,7 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
                 epoch: input.read()?,
                 receiver_epoch: input.read()?,
                 thread: input.read()?,
-                number: input.read()?,
+                batch_id: input.read()?,
                 first_message: None,
             };
             if kind == KIND_NUMBERED_BATCH {

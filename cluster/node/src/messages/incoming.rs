@@ -138,7 +138,7 @@ impl Incoming {
         // A node that was cut off repeats its unconfirmed batches before it learns of its failover. The publishers of
         // these messages have sent them again to the store's new owner, so accepting the batches would deliver QoS 2
         // messages twice.
-        if header.number > 0
+        if header.batch_id > 0
             && self
                 .routing
                 .links
@@ -148,14 +148,14 @@ impl Incoming {
         }
         let (state, lanes) = &mut *self.state.lock();
         let lane = lanes.entry((from, header.thread)).or_default();
-        let is_new = header.number == 0 || (header.epoch, header.number) > lane.last;
-        if is_new && header.number > 0 {
-            lane.last = (header.epoch, header.number);
+        let is_new = header.batch_id == 0 || (header.epoch, header.batch_id) > lane.last;
+        if is_new && header.batch_id > 0 {
+            lane.last = (header.epoch, header.batch_id);
         }
         let mut commit = Commit::default();
         let was_forwarded = header.thread / 2 == REFORWARDING_THREAD_NUMBER;
         // Whether the confirmation may wait for later batches. An empty or repeated batch asks for a confirmation.
-        let mut may_wait = is_new && header.number > 0 && reply.is_some() && !messages.is_empty();
+        let mut may_wait = is_new && header.batch_id > 0 && reply.is_some() && !messages.is_empty();
         if is_new {
             let (now, us) = self.routing.clock.now_and_uptime_us();
             let latency = match reply {
@@ -220,7 +220,7 @@ impl Incoming {
             state.forwarder.flush();
         }
         let acks = state.forwarder.take_pending_acks();
-        if header.number > 0 {
+        if header.batch_id > 0 {
             // Don't delay the confirmation if the batch wrote messages to disk. Waiting for the disk commit already
             // groups confirmations, and if this node failed during a delay, the sender would queue duplicates.
             may_wait &= commit == Commit::default() && lane.incomplete.is_empty();
@@ -236,7 +236,7 @@ impl Incoming {
                 to: from,
                 epoch: header.epoch,
                 thread: header.thread,
-                number: header.number,
+                number: header.batch_id,
                 delayed_since: may_wait.then(Instant::now),
             });
         }

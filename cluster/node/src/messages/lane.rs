@@ -284,9 +284,9 @@ impl OutgoingBatchLane {
             "a numbered message is kept until it is confirmed"
         );
         self.has_unnumbered = !is_confirmed;
-        let number = if is_confirmed { self.last + 1 } else { 0 };
+        let batch_id = if is_confirmed { self.last + 1 } else { 0 };
         let header = BatchHeader {
-            number,
+            batch_id,
             receiver_epoch,
             first_message: self.first_pending_message.take(),
             ..self.header
@@ -320,13 +320,13 @@ impl OutgoingBatchLane {
     }
 
     fn store_unconfirmed_batch(&mut self, header: BatchHeader, frame: Bytes) {
-        let before = self.unconfirmed.back().map(|batch| batch.header.number);
+        let before = self.unconfirmed.back().map(|batch| batch.header.batch_id);
         debug_assert!(
-            before.is_none_or(|before| header.number == before + 1),
+            before.is_none_or(|before| header.batch_id == before + 1),
             "the numbers of batches grow by one: {} follows {before:?}",
-            header.number
+            header.batch_id
         );
-        self.last = header.number;
+        self.last = header.batch_id;
         self.unconfirmed_bytes += frame.len();
         self.window.add(frame.len());
         self.unconfirmed.push_back(Batch {
@@ -365,7 +365,7 @@ impl OutgoingBatchLane {
         let mut confirmed = AckWaiters::new();
         let bytes_before = self.unconfirmed_bytes;
         let is_confirmed = |batch: &mut Batch| {
-            batch.was_sent && (batch.header.epoch, batch.header.number) <= (epoch, number)
+            batch.was_sent && (batch.header.epoch, batch.header.batch_id) <= (epoch, number)
         };
         while let Some(batch) = self.unconfirmed.pop_front_if(is_confirmed) {
             debug_assert!(

@@ -367,7 +367,7 @@ pub(crate) mod tests {
                 epoch: Epoch(14),
                 receiver_epoch: Epoch(12),
                 thread: 2,
-                number: 1,
+                batch_id: 1,
                 first_message: None,
             };
             let mut batch = Vec::new();

@@ -39,7 +39,7 @@ fn unconfirmed_batches_are_sent_first_after_a_broken_link() {
         .take()
         .into_iter()
         .map(|(_, frame)| match read_message_frame(&frame) {
-            Ok(MessageFrame::Batch(header, _)) => header.number,
+            Ok(MessageFrame::Batch(header, _)) => header.batch_id,
             _ => panic!("not a batch"),
         });
     assert_eq!(numbers.collect::<Vec<_>>(), [1, 2, 1, 2, 3]);
@@ -96,7 +96,7 @@ fn publish(link: &Link, publisher: u64, acks: Option<&Arc<PendingAcks>>, payload
 /// Returns the lane, the number and the size of the messages of each batch that was sent since the last call.
 fn batches(transport: &MockTransport) -> Vec<(u16, u64, usize)> {
     let describe = |(_, frame): (_, Bytes)| match read_message_frame(&frame) {
-        Ok(MessageFrame::Batch(header, rest)) => (header.thread, header.number, rest.0.len()),
+        Ok(MessageFrame::Batch(header, rest)) => (header.thread, header.batch_id, rest.0.len()),
         _ => panic!("not a batch"),
     };
     transport.take().into_iter().map(describe).collect()
