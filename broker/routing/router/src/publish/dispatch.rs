@@ -120,20 +120,25 @@ impl Dispatch {
     ///
     /// # Errors
     /// Returns the message with the [`Obstacle`] if it must wait, for example for a busy store or a full queue.
+    #[inline]
     pub fn publish_from_sender(
         &mut self,
         publication: &Publication<'_>,
         sender: &Sender<'_>,
     ) -> Result<Published, Delayed> {
-        if let Some((number, origin)) = publication.origin.split_number() {
-            let publication = Publication {
-                origin,
-                ..*publication
-            };
-            return self.publish_once(number, publication.topic.as_str(), |dispatch| {
-                dispatch.publish_from_sender(&publication, sender)
-            });
-        }
+        let topic = publication.topic.as_str();
+        self.publish_in_order(publication.origin, topic, |dispatch, origin| {
+            dispatch.publish_from_packet(publication, origin, sender)
+        })
+    }
+
+    /// Publishes a message that is borrowed from its packet. `origin` replaces the one in `publication`.
+    fn publish_from_packet(
+        &mut self,
+        publication: &Publication<'_>,
+        origin: Origin,
+        sender: &Sender<'_>,
+    ) -> Result<Published, Delayed> {
         let Dispatch {
             router,
             cache,
@@ -143,7 +148,7 @@ impl Dispatch {
             ..
         } = self;
         let mut parts = publication.parts();
-        if !publication.origin.is_from_other_node() {
+        if !origin.is_from_other_node() {
             let expiry = &router.settings().message_expiry;
             if expiry.is_set() && !is_local_sys_message(&parts) {
                 parts.expires = expiry.expiry_time_for(&parts, acceptor.cached_wall_time());
@@ -153,23 +158,17 @@ impl Dispatch {
                 prefer_local_partition(router, matches, acceptor);
             }
             parts.provenance = acceptor.encode_next_provenance(sender.client_id, sender.user_name);
-        } else if let Origin::Node { .. } = publication.origin {
-            // Messages that the other node has sent earlier, without queueing them, may still wait in mailboxes between
-            // threads. They are moved into their sessions' queues now, so that this message doesn't overtake them.
-            router
-                .queues
-                .flush_mailboxes_from_thread(router.settings().workers);
         }
         let mut plan = Plan::new(
             router,
             cache,
             publication.topic,
             &parts,
-            publication.origin,
+            origin,
             fan_out.is_for_peers,
         );
-        fan_out.plan_remote(&mut plan, publication.origin, false);
-        let admission = fan_out.check_admission(router, &plan, publication.origin, sender.waits_at);
+        fan_out.plan_remote(&mut plan, origin, false);
+        let admission = fan_out.check_admission(router, &plan, origin, sender.waits_at);
         let obstacle = match admission {
             None => None,
             Some(NotAdmitted::Wait(obstacle)) => Some(obstacle),
@@ -177,7 +176,7 @@ impl Dispatch {
         };
         if !plan.needs_owned_message() && matches!(obstacle, None | Some(Obstacle::Store)) {
             fan_out.clear_retained_if_limit_reached(router, &plan);
-            return Ok(fan_out.forward_without_local_delivery(router, &plan, publication.origin));
+            return Ok(fan_out.forward_without_local_delivery(router, &plan, origin));
         }
         let message = match sender.large_packet {
             None => Message::new(*plan.message, scratch),
@@ -191,7 +190,7 @@ impl Dispatch {
             return Err(Delayed { message, obstacle });
         }
         fan_out.clear_retained_if_limit_reached(router, &plan);
-        Ok(fan_out.execute(router, &message, plan, publication.origin))
+        Ok(fan_out.execute(router, &message, plan, origin))
     }
 
     /// Returns the limits for [`Dispatch::publish_burst`].

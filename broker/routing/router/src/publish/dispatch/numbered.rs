@@ -1,14 +1,46 @@
-//! Publishing of a numbered message from another node, which may send it more than once. See decision 071.
+//! Keeps the messages of another node in order, and drops the numbered ones that it sends again. See decision 071.
 
 use dunlin_journal::{Change, ReceivedRange};
 use dunlin_session::MessageNumber;
 
 use super::Dispatch;
-use crate::publication::Published;
+use crate::publication::{Origin, Published};
 
 impl Dispatch {
+    /// Calls `publish` with the origin without its number, unless the message is a repeat from another node. Each way to
+    /// publish a single message starts here.
+    #[inline(always)]
+    pub(super) fn publish_in_order<E>(
+        &mut self,
+        origin: Origin,
+        topic: &str,
+        publish: impl FnOnce(&mut Self, Origin) -> Result<Published, E>,
+    ) -> Result<Published, E> {
+        match origin.split_number() {
+            Some((number, origin)) => self.publish_once(number, topic, |dispatch| {
+                dispatch.deliver_earlier_messages(origin);
+                publish(dispatch, origin)
+            }),
+            None => {
+                self.deliver_earlier_messages(origin);
+                publish(self, origin)
+            }
+        }
+    }
+
+    /// Keeps a message from another node's queue from overtaking those that the node has sent without queueing them. They
+    /// may still wait in mailboxes between threads.
+    #[inline(always)]
+    fn deliver_earlier_messages(&self, origin: Origin) {
+        if let Origin::Node { .. } = origin {
+            let thread = self.router.settings().workers;
+            self.router.queues.flush_mailboxes_from_thread(thread);
+        }
+    }
+
     /// Calls `publish` for a message with this number and topic, unless the message has arrived before.
-    pub(super) fn publish_once<E>(
+    #[inline(never)]
+    fn publish_once<E>(
         &mut self,
         number: MessageNumber,
         topic: &str,

@@ -77,45 +77,28 @@ impl Dispatch {
         origin: Origin,
         check_admission: impl FnOnce(&mut FanOut, &Router, &Plan<'_>) -> Option<NotAdmitted>,
     ) -> Result<Published, Obstacle> {
-        match origin.split_number() {
-            Some((number, origin)) => self.publish_once(number, message.topic(), |dispatch| {
-                dispatch.plan_and_execute(message, origin, check_admission)
-            }),
-            None => self.plan_and_execute(message, origin, check_admission),
-        }
-    }
-
-    fn plan_and_execute(
-        &mut self,
-        message: &Message,
-        origin: Origin,
-        check_admission: impl FnOnce(&mut FanOut, &Router, &Plan<'_>) -> Option<NotAdmitted>,
-    ) -> Result<Published, Obstacle> {
-        if let Origin::Node { .. } = origin {
-            let router = &self.router;
-            router
-                .queues
-                .flush_mailboxes_from_thread(router.settings().workers);
-        }
-        let Ok(topic) = TopicName::new_bounded(message.topic(), usize::MAX) else {
-            return Ok(Published::default());
-        };
-        let Dispatch {
-            router,
-            cache,
-            fan_out,
-            ..
-        } = self;
-        let parts = message.parts();
-        let mut plan = Plan::new(router, cache, topic, &parts, origin, fan_out.is_for_peers);
-        fan_out.plan_remote(&mut plan, origin, false);
-        match check_admission(fan_out, router, &plan) {
-            None => {}
-            Some(NotAdmitted::Wait(obstacle)) => return Err(obstacle),
-            Some(NotAdmitted::Refuse(queue)) => return Ok(fan_out.refuse(router, &plan, queue)),
-        }
-        fan_out.clear_retained_if_limit_reached(router, &plan);
-        Ok(fan_out.execute(router, message, plan, origin))
+        let topic = message.topic();
+        self.publish_in_order(origin, topic, |dispatch, origin| {
+            let Ok(topic) = TopicName::new_bounded(topic, usize::MAX) else {
+                return Ok(Published::default());
+            };
+            let Dispatch {
+                router,
+                cache,
+                fan_out,
+                ..
+            } = dispatch;
+            let parts = message.parts();
+            let mut plan = Plan::new(router, cache, topic, &parts, origin, fan_out.is_for_peers);
+            fan_out.plan_remote(&mut plan, origin, false);
+            match check_admission(fan_out, router, &plan) {
+                None => {}
+                Some(NotAdmitted::Wait(obstacle)) => return Err(obstacle),
+                Some(NotAdmitted::Refuse(queue)) => return Ok(fan_out.refuse(router, &plan, queue)),
+            }
+            fan_out.clear_retained_if_limit_reached(router, &plan);
+            Ok(fan_out.execute(router, message, plan, origin))
+        })
     }
 
     /// Delivers a message from another node to one member of the shared subscription `$share/name/filter`. Returns
