@@ -65,6 +65,11 @@ pub(crate) enum ConnectionError {
     /// The broker answers PINGREQ, but answers no packet of a QoS 2 exchange.
     #[error("the broker does not answer QoS 2 packets")]
     IgnoresQos2,
+    /// A relayed message has waited too long for its packet ID.
+    #[error(
+        "the broker does not answer a request, such as SUBSCRIBE, whose packet ID the next QoS 2 message needs"
+    )]
+    RequestUnanswered,
 }
 
 impl ConnectionError {

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use dunlin_codec::{AckKind, PacketId, Publish, Qos};
 use dunlin_session::Client;
+use dunlin_time::Monotonic;
 use foldhash::fast::RandomState;
 
 use crate::client::connection::Connection;
@@ -30,6 +31,13 @@ use crate::system::mapper::MessageOrigin;
 /// Packet ID of the first request to the destination, far from those with which sources start. A message waits for the answer
 /// to a request with its ID.
 const FIRST_REQUEST_ID: PacketId = PacketId::new(60_000).expect("not 0");
+
+/// Wait of the next message for its packet ID, which a packet without a forwarded message uses, such as SUBSCRIBE.
+#[derive(Clone, Copy)]
+pub(super) struct IdWait {
+    pub id: PacketId,
+    pub since: Monotonic,
+}
 
 /// Progress in finding the exchanges that the last process has left open.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -50,6 +58,7 @@ pub(super) struct Relay {
     inheritance: Inheritance,
     /// Whether QoS 2 messages wait until the packet IDs that aren't inherited are released.
     pub awaits_release_of_all: bool,
+    pub id_wait: Option<IdWait>,
     /// Whether the destination has shown that it supports QoS 2. Other brokers may disconnect at a PUBREL.
     supports_qos_2: bool,
     /// Highest number of a message for which the source may never send PUBREL, and which therefore isn't held.
@@ -129,6 +138,10 @@ impl Relay {
         if self.is_enabled {
             // The MQTT client doesn't know the inherited IDs, so its requests start behind them.
             let first = self.inherited.last().copied().unwrap_or(FIRST_REQUEST_ID);
+            // A request that stays unanswered again must not take the ID of the waiting message, or of the next ones.
+            let far_from =
+                |wait: IdWait| PacketId::new(wait.id.get() ^ 0x8000).unwrap_or(FIRST_REQUEST_ID);
+            let first = self.id_wait.take().map_or(first, far_from);
             to.client.prefer_packet_id(first);
             self.skip_uncertain_ids(&mut to.client);
         }

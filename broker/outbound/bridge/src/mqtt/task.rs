@@ -268,7 +268,7 @@ impl BridgeTask {
 
     /// Returns the times at which the bridge must act. Omits actions that aren't possible now, because their time would
     /// stay in the past and wake the task continuously.
-    fn deadlines(&self) -> [Option<Monotonic>; 6] {
+    fn deadlines(&self) -> [Option<Monotonic>; 7] {
         let reads_remote = self.should_read_remote();
         let is_running = !self.is_stopping;
         let connects = self.may_connect_to_remote() && is_running;
@@ -281,6 +281,9 @@ impl BridgeTask {
             remote
                 .and_then(|it| self.isolation.deadline(it))
                 .filter(|_| is_running),
+            self.egress
+                .id_wait_deadline()
+                .filter(|_| is_running && self.remote.is_up()),
             self.remote.link.deadline(reads_remote).filter(|_| connects),
             self.remote.next_probe_at().filter(|_| is_running),
             self.idle_at().filter(|_| is_running),

@@ -61,6 +61,11 @@ impl Pipe {
         Some(SkipOutcome::Skipped(blocking))
     }
 
+    /// Returns when to give up the connection to the destination, if the next message still waits for its packet ID.
+    pub fn id_wait_deadline(&self) -> Option<Monotonic> {
+        self.relay.id_wait.map(|wait| wait.since + ANSWER_TIMEOUT)
+    }
+
     /// Removes the skipped messages from the session of a new connection, before it retransmits them.
     pub fn forget_skipped(&mut self, client: &mut Client) {
         self.in_flight.retain(|id, outbound| {

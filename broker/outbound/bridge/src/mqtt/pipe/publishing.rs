@@ -9,6 +9,7 @@ use crate::client::connection::Connection;
 use crate::mqtt::features::Features;
 use crate::mqtt::isolation::Admission;
 use crate::mqtt::outbound::{OutboundMessage, packet_bytes};
+use crate::mqtt::relay::IdWait;
 use crate::mqtt::send_rules::SendRules;
 
 /// DUP flag in the first byte of a PUBLISH packet.
@@ -17,6 +18,7 @@ const DUP_FLAG: u8 = 0x08;
 impl Pipe {
     /// Publishes queued messages until the destination broker accepts no more.
     pub fn publish_pending(&mut self, now: Now, to: &mut Connection, mut rules: SendRules<'_>) {
+        let earlier_wait = self.relay.id_wait.take();
         if self.retry_at <= now.monotonic {
             let deferred = std::mem::take(&mut self.deferred);
             self.prepend(deferred);
@@ -42,7 +44,18 @@ impl Pipe {
                 return;
             }
             let relayed_id = self.relay.packet_id(outbound.origin, outbound.qos(to));
-            if relayed_id.is_some_and(|id| !self.relay.is_free(id, &to.client)) {
+            if let Some(id) = relayed_id
+                && !self.relay.is_free(id, &to.client)
+            {
+                // A forwarded message without an answer is reported as blocking instead.
+                let holder = self.in_flight.get(&id);
+                if to.client.uses_packet_id(id)
+                    && !holder.is_some_and(OutboundMessage::needs_outcome_recorded)
+                {
+                    let earlier_wait = earlier_wait.filter(|wait| wait.id == id);
+                    let since = earlier_wait.map_or(now.monotonic, |wait| wait.since);
+                    self.relay.id_wait = Some(IdWait { id, since });
+                }
                 return;
             }
             let admission = rules.decide_whether_to_send(now, outbound, to);

@@ -1,4 +1,6 @@
-use dunlin_codec::{Decoded, Packet, Qos, decode};
+use dunlin_codec::{
+    Decoded, Packet, PropertiesBuf, Qos, SubscribeFiltersBuf, SubscriptionOptions, decode,
+};
 use dunlin_net::client::ReadWrite;
 use dunlin_session::SessionState;
 use dunlin_session::client::Options;
@@ -101,4 +103,60 @@ async fn a_message_without_an_answer_can_be_skipped_and_is_not_sent_again() {
     pipe.publish_pending(now, &mut second, SendRules::default());
     assert_eq!(published(&mut second).0, [b"good"]);
     assert_eq!(pipe.message_blocking_delivery(now.monotonic, true), None);
+}
+
+/// Makes a new connection the destination of the pipe, and sends a SUBSCRIBE on it. Also returns its packet ID.
+async fn subscribing_destination(pipe: &mut Pipe) -> (Connection, PacketId) {
+    let mut to = connection().await;
+    pipe.relay.destination_connected(&mut to);
+    let mut filters = SubscribeFiltersBuf::new();
+    filters.push("t", SubscriptionOptions::default()).unwrap();
+    let sent = to.client.subscribe(
+        Now::default(),
+        &filters,
+        &PropertiesBuf::new(),
+        &mut to.wire.output,
+    );
+    (to, sent.unwrap())
+}
+
+/// Returns a pipe whose only message has the packet ID of an unanswered SUBSCRIBE, with the connection and that ID.
+async fn blocked_by_request() -> (Pipe, Connection, PacketId) {
+    let mut pipe = Pipe::new(&Context::for_tests(None), BrokerSide::Local);
+    pipe.relay = Relay::new(false);
+    let (mut to, id) = subscribing_destination(&mut pipe).await;
+    pipe.publish_pending(Now::default(), &mut to, SendRules::default());
+    assert_eq!(pipe.id_wait_deadline(), None, "no message waits");
+    let mut mapped = TransitMessage::new("t".into(), "1".into());
+    mapped.qos = Qos::ExactlyOnce;
+    mapped.origin.packet_id = Some(id);
+    pipe.enqueue(Now::default(), mapped);
+    pipe.publish_pending(Now::default(), &mut to, SendRules::default());
+    assert_eq!(published(&mut to).1, None);
+    (pipe, to, id)
+}
+
+#[tokio::test]
+async fn an_unanswered_request_blocks_a_message_only_until_a_deadline() {
+    let (mut pipe, mut first, id) = blocked_by_request().await;
+    let now = Now::default() + Duration::from_secs(30);
+    pipe.publish_pending(now, &mut first, SendRules::default());
+    assert_eq!(pipe.id_wait_deadline(), Some(now.monotonic));
+
+    let (mut second, _) = subscribing_destination(&mut pipe).await;
+    pipe.publish_pending(now, &mut second, SendRules::default());
+    assert_eq!(published(&mut second).1, Some(id));
+    assert_eq!(pipe.id_wait_deadline(), None);
+}
+
+#[tokio::test]
+async fn the_answer_to_a_request_ends_the_wait_for_its_packet_id() {
+    let (mut pipe, mut to, id) = blocked_by_request().await;
+    let [high, low] = id.get().to_be_bytes();
+    let suback = [0x90, 4, high, low, 0, 0];
+    to.wire.input.extend_from_slice(&suback);
+    to.receive(Now::default(), |_, _, _| {}).unwrap();
+    pipe.publish_pending(Now::default(), &mut to, SendRules::default());
+    assert_eq!(published(&mut to).1, Some(id));
+    assert_eq!(pipe.id_wait_deadline(), None);
 }

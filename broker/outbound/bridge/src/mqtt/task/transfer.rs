@@ -172,6 +172,10 @@ impl BridgeTask {
         }
         self.remote
             .fall_back(now, self.isolation.take_features_rejected_by_broker());
+        if self.remote.is_up() && !self.should_read_remote() {
+            // The answer may have arrived unread, so the wait starts again.
+            self.egress.relay.id_wait = None;
+        }
         let rules = SendRules {
             largest: self
                 .settings
@@ -182,6 +186,13 @@ impl BridgeTask {
         };
         if let Some(remote) = self.remote.connection() {
             self.egress.publish_pending(now, remote, rules);
+            if self
+                .egress
+                .id_wait_deadline()
+                .is_some_and(|at| at <= now.monotonic)
+            {
+                self.remote.link.fail(ConnectionError::RequestUnanswered);
+            }
         }
     }
 
