@@ -17,6 +17,11 @@ pub(crate) enum ConnectionError {
     /// The stream to the broker was not opened in time.
     #[error("connection timed out")]
     ConnectTimeout,
+    /// The local store did not commit the removal of the relay mark in time.
+    #[error(
+        "the local store does not commit, which a bridge with QoS 2 needs before it connects: check this broker's disk and replicas"
+    )]
+    CommitTimeout,
     /// The CONNECT packet cannot be encoded.
     #[error("cannot encode CONNECT: {0}")]
     InvalidConnect(EncodeError),

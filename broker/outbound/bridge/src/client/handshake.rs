@@ -39,7 +39,7 @@ pub(crate) struct Handshake {
     pub release_packet_ids: bool,
     /// Packet IDs that aren't released, because this process continues their exchanges.
     pub inherited_packet_ids: BTreeSet<PacketId>,
-    /// Step that a link runs after it has opened the stream, and before it sends CONNECT.
+    /// Change of the local store that is made after the stream has opened, and before CONNECT is sent.
     pub before_connect: Option<Pin<Box<dyn Future<Output = ()>>>>,
     /// Whether the connection sends no QoS 1 and 2 messages until [`dunlin_session::Client::unpause`] is called.
     pub starts_paused: bool,
@@ -83,14 +83,22 @@ impl Handshake {
     /// # Errors
     /// The stream cannot be opened or failed, the broker refused the connection, or the timeout has passed.
     pub async fn perform(
-        &self,
+        mut self,
         open: impl Future<Output = Result<Box<dyn ReadWrite>, String>>,
         state: SessionState,
         clock: Clock,
     ) -> Result<Established, ConnectionFailure> {
         let deadline = Instant::now() + self.timeout;
         let error = match timeout_at(deadline, open).await {
-            Ok(Ok(stream)) => return self.exchange_connect(stream, state, clock, deadline).await,
+            Ok(Ok(stream)) => {
+                if let Some(step) = self.before_connect.take()
+                    && timeout_at(deadline, step).await.is_err()
+                {
+                    ConnectionError::CommitTimeout
+                } else {
+                    return self.exchange_connect(stream, state, clock, deadline).await;
+                }
+            }
             Ok(Err(error)) => ConnectionError::Unreachable(error),
             Err(_) => ConnectionError::ConnectTimeout,
         };

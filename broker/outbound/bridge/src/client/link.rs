@@ -90,15 +90,7 @@ impl Link {
     ) {
         handshake.release_packet_ids &= !self.has_released_ids;
         let state = std::mem::take(&mut self.state);
-        let before_connect = handshake.before_connect.take();
-        let open = async move {
-            let stream = open.await;
-            if let Some(step) = before_connect.filter(|_| stream.is_ok()) {
-                step.await;
-            }
-            stream
-        };
-        let attempt = async move { handshake.perform(open, state, clock).await };
+        let attempt = handshake.perform(open, state, clock);
         self.stage = Stage::Connecting(Box::pin(attempt));
     }
 

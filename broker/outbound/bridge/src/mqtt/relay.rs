@@ -93,12 +93,13 @@ impl Relay {
     }
 
     /// Prepares the handshake with the destination, which is the source of the other direction. `relays` is set if either
-    /// direction is relayed.
+    /// direction is relayed. `awaits_commit` is set if the mark must be removed durably before CONNECT.
     pub fn prepare_handshake(
         &self,
         handshake: &mut Handshake,
         broker: &Arc<dyn LocalBroker>,
         relays: bool,
+        awaits_commit: bool,
     ) {
         handshake.release_packet_ids &= !self.awaits_release_of_all;
         handshake.inherited_packet_ids.clone_from(&self.inherited);
@@ -106,7 +107,9 @@ impl Relay {
             let broker = Arc::clone(broker);
             handshake.before_connect = Some(Box::pin(async move {
                 broker.set_relay_mark(None);
-                broker.commit().await;
+                if awaits_commit {
+                    broker.commit().await;
+                }
             }));
         }
     }

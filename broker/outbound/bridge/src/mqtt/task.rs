@@ -127,9 +127,12 @@ impl BridgeTask {
             let mut handshake =
                 settings.handshake(BrokerSide::Local, Capabilities::ALL, Features::NONE);
             handshake.release_packet_ids = topics.uses_exactly_once(BrokerSide::Remote);
-            self.ingress
-                .relay
-                .prepare_handshake(&mut handshake, &self.context.broker, relays);
+            self.ingress.relay.prepare_handshake(
+                &mut handshake,
+                &self.context.broker,
+                relays,
+                true,
+            );
             handshake
         });
         if let StartMode::Lazy { threshold, .. } = self.settings.start {
@@ -144,10 +147,15 @@ impl BridgeTask {
             let may_hold_ids =
                 self.has_foreign_mark || self.topics.uses_exactly_once(BrokerSide::Local);
             let releases_ids = may_hold_ids && !self.isolation.rejects_pubrel();
+            let may_be_source =
+                self.has_foreign_mark || self.topics.uses_exactly_once(BrokerSide::Remote);
             self.remote.connect_if_due(now, releases_ids, |handshake| {
-                self.egress
-                    .relay
-                    .prepare_handshake(handshake, &self.context.broker, relays);
+                self.egress.relay.prepare_handshake(
+                    handshake,
+                    &self.context.broker,
+                    relays,
+                    may_be_source,
+                );
             });
         }
         self.remote.probe_if_due(now);

@@ -115,6 +115,15 @@ impl RunningBridge {
         near: PathBuf,
         map: Arc<dyn Mapper>,
     ) -> RunningBridge {
+        RunningBridge::start_on(settings, SocketBroker(near), map)
+    }
+
+    /// Runs a bridge or webhook on its own thread, with any local broker.
+    pub fn start_on(
+        settings: impl SystemSettings,
+        near: impl LocalBroker + Send + 'static,
+        map: Arc<dyn Mapper>,
+    ) -> RunningBridge {
         let system = settings.prepare(map).expect("good settings");
         let status = system.status();
         let (stop, stopped) = oneshot::channel::<()>();
@@ -128,7 +137,7 @@ impl RunningBridge {
             };
             runtime.expect("a runtime").block_on(async {
                 tokio::select! {
-                    ended = system.run(Arc::new(SocketBroker(near)), stopped) => ended,
+                    ended = system.run(Arc::new(near), stopped) => ended,
                     Ok(()) = aborted => Ok(()),
                 }
             })

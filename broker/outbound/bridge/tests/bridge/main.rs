@@ -7,6 +7,7 @@ mod errors;
 mod forwarding;
 mod restarts;
 mod speed;
+mod stalled_store;
 mod starting;
 #[cfg(feature = "webhooks")]
 mod webhook;

@@ -1,7 +1,10 @@
 //! Decides whether a bridge relays QoS 2 exchanges, and whether its next process may continue them.
 //!
 //! A source broker that is connected anew may have forgotten exchanges, and reuse their packet IDs. So the mark is removed
-//! durably before each CONNECT, and set again when the destinations hold no ID from before.
+//! before each CONNECT, and set again when the destinations hold no ID from before.
+//!
+//! The removal must be durable before CONNECT, except for a remote broker that is only a destination. The local broker then
+//! records each later step of an exchange behind the removal, so no crash keeps such a step together with the mark.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
