@@ -41,8 +41,8 @@ fn metrics_cover_the_cluster_and_messages_from_other_nodes() {
     nodes[2].crash();
     let down = "cluster_members{state=\"down\"}";
     nodes[0].expect_metric(down, 1);
-    // Wait until the connection to the stopped node is closed, because a message sent earlier would count as in flight,
-    // not as queued.
+    // Wait until the connection to the stopped node is closed, because a message sent earlier would be in flight,
+    // and have no age in the queue.
     crate::failover::WAIT.until("the link ends", || {
         nodes[0].metric("cluster_link_up{node=\"dunlin-2\"}") == 0
     });

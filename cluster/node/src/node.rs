@@ -298,6 +298,12 @@ impl Node {
         &self.routing.links
     }
 
+    /// Returns how many messages above QoS 0 wait on the link to another node for its confirmation.
+    pub fn unconfirmed_messages(&self, node: NodeId) -> usize {
+        let link = self.links().get(node);
+        link.map_or(0, |link| link.unconfirmed_messages())
+    }
+
     /// Returns whether any shared subscription has members on other nodes.
     pub(crate) fn has_remote_groups(&self) -> bool {
         !self.routing.groups.is_empty()

@@ -59,6 +59,8 @@ pub(super) enum LaneMode {
 pub(super) struct OutgoingBatchLane {
     /// Encoded messages for the next batch, after [`HEADER_SPACE`] unused bytes.
     pending_messages: Vec<u8>,
+    /// Count of the messages above QoS 0 in the next batch.
+    pending_count: usize,
     /// Header of the next batch.
     header: BatchHeader,
     /// Number of the next numbered message. `None` until all nodes understand numbers.
@@ -100,6 +102,8 @@ pub(super) struct OutgoingBatchLane {
 struct Batch {
     header: BatchHeader,
     frame: Bytes,
+    /// Count of the messages above QoS 0.
+    count: usize,
     /// Whether the batch was sent over this connection or an earlier one.
     was_sent: bool,
     held_until: u64,
@@ -130,6 +134,18 @@ impl OutgoingBatchLane {
 
     pub fn unconfirmed_bytes(&self) -> usize {
         self.unconfirmed_bytes
+    }
+
+    /// Counts a message in the next batch for which a publisher waits.
+    #[inline]
+    pub fn count_message(&mut self) {
+        self.pending_count += 1;
+    }
+
+    /// Returns how many [counted](OutgoingBatchLane::count_message) messages the node has not confirmed.
+    pub fn unconfirmed_messages(&self) -> usize {
+        let counts = self.unconfirmed.iter().map(|batch| batch.count);
+        self.pending_count + counts.sum::<usize>()
     }
 
     /// Returns the highest batch number up to which no batch waits for a confirmation.
@@ -332,6 +348,7 @@ impl OutgoingBatchLane {
         self.unconfirmed.push_back(Batch {
             header,
             frame,
+            count: std::mem::take(&mut self.pending_count),
             was_sent: false,
             held_until: self.held_until,
             waiters: std::mem::take(&mut self.waiters),

@@ -267,6 +267,9 @@ impl Link {
                 lane.note_qos_2_message(key.publisher);
             }
         }
+        if is_awaited && key.is_some() {
+            lane.count_message();
+        }
         if is_numbered {
             lane.number_message();
         }
@@ -274,6 +277,12 @@ impl Link {
             self.flush_lane(&mut lanes);
         }
         Ok(())
+    }
+
+    /// Returns how many messages above QoS 0 the node has not confirmed.
+    pub fn unconfirmed_messages(&self) -> usize {
+        let lanes = self.lanes.iter();
+        lanes.map(|lane| lane.lock().unconfirmed_messages()).sum()
     }
 
     pub fn resize_windows(&self, bytes: usize) {

@@ -134,6 +134,10 @@ impl SplitLane {
         self.large.start_numbering(new_sequence());
     }
 
+    pub fn unconfirmed_messages(&self) -> usize {
+        self.small.unconfirmed_messages() + self.large.unconfirmed_messages()
+    }
+
     pub fn mode(&self) -> LaneMode {
         self.small.mode
     }

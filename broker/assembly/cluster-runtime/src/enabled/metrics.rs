@@ -12,11 +12,15 @@ use dunlin_router::Router;
 use dunlin_text::prometheus::{labelled_metric, metric_family};
 use dunlin_text::timestamps::unix_seconds;
 use prometheus::proto::{Metric, MetricFamily, MetricType};
+use tokio::time::timeout;
 
 use crate::view::leader_metric;
 
 /// Names of the channels between two nodes, in the order of the counters for each channel.
 const CHANNELS: [&str; 3] = ["control", "messages", "bulk"];
+
+/// Time that a scrape waits for the connection over which another node takes its queue.
+const DETAILS_TIMEOUT: Duration = Duration::from_millis(500);
 
 const GAUGE: MetricType = MetricType::GAUGE;
 const COUNTER: MetricType = MetricType::COUNTER;
@@ -44,7 +48,7 @@ pub async fn families(node: &Node, router: &Router) -> Vec<MetricFamily> {
         peers: &node.peers(),
     }));
     families.extend(route_metrics(&view, node.id(), router));
-    families.extend(node_queue_metrics(&view, node.id(), router));
+    families.extend(node_queue_metrics(&view, node, router).await);
     families.extend(link_metrics(&view, node));
     families.extend(session_move_metrics(node));
     families.extend(problem_metrics(&view, &node.problems().await));
@@ -309,14 +313,24 @@ fn problem_metrics(view: &ClusterView, troubles: &[ClusterProblem]) -> Vec<Metri
     ]
 }
 
-/// Returns metrics of the messages queued on this node for persistent sessions on unreachable nodes.
-fn node_queue_metrics(view: &ClusterView, own: NodeId, router: &Router) -> Vec<MetricFamily> {
+/// Returns metrics of the messages that this node keeps for other nodes.
+async fn node_queue_metrics(view: &ClusterView, node: &Node, router: &Router) -> Vec<MetricFamily> {
     let now_us = router.now().monotonic.0 * 1000;
     let now_ms = dunlin_text::timestamps::unix_millis(std::time::SystemTime::now());
     let (mut messages, mut bytes, mut ages) = (vec![], vec![], vec![]);
-    for member in view.state.members().filter(|member| member.node.id != own) {
+    let mut others: Vec<_> = view.state.members().collect();
+    others.retain(|member| member.node.id != node.id());
+    for member in others {
         let queue = router.node_queue(member.store.get());
-        let (count, size) = queue.as_ref().map_or((0, 0), |queue| queue.queue_usage());
+        let mut count = node.unconfirmed_messages(member.node.id);
+        if let Some(queue) = &queue {
+            count += router.pending_messages(&queue.client_id);
+            // While the node takes its queue, only that connection knows the messages in flight.
+            if let Ok(Some(details)) = timeout(DETAILS_TIMEOUT, queue.details()).await {
+                count += details.inflight;
+            }
+        }
+        let size = queue.as_ref().map_or(0, |queue| queue.queue_usage().1);
         let age_us = queue.map_or(0, |queue| {
             // Messages that release 0.2.0 has stored have no acceptance timestamp. The age is then
             // measured from their arrival in this process, and messages from before a restart count as having arrived
@@ -342,7 +356,7 @@ fn node_queue_metrics(view: &ClusterView, own: NodeId, router: &Router) -> Vec<M
         metric_family(
             GAUGE,
             "cluster_queued_messages",
-            "Messages queued on this node for persistent sessions on another node that was unreachable.",
+            "Messages that another node has not confirmed: queued on this node, or in flight.",
             messages,
         ),
         metric_family(

@@ -70,6 +70,31 @@ fn a_batch_that_was_never_sent_cannot_be_confirmed() {
     assert!(acks.is_complete());
 }
 
+#[test]
+fn messages_count_as_unconfirmed_until_their_batch_is_confirmed_or_queued() {
+    let link = link(&Arc::default());
+    let acks = Arc::default();
+    let header = BatchHeader {
+        epoch: Epoch(1),
+        ..BatchHeader::default()
+    };
+    let key = Some(LaneKey {
+        publisher: SessionId::SERVER,
+        payload_bytes: 1,
+    });
+    // The last batch only requests a confirmation.
+    for key in [key, key, None] {
+        let added = link.add(header, NUMBERED, key, Some(&acks), |out| out.push(0));
+        assert_eq!(added, Ok(()));
+        link.flush(0);
+    }
+    assert_eq!(link.unconfirmed_messages(), 2);
+    link.confirmed(Epoch(1), 0, 1);
+    assert_eq!(link.unconfirmed_messages(), 1);
+    link.set_down(|_| ());
+    assert_eq!(link.unconfirmed_messages(), 0);
+}
+
 const NUMBERED: DeliveryClass = DeliveryClass::Numbered { is_retained: false };
 const LARGE_BYTES: usize = 50 << 20;
 /// Lanes of the first worker for QoS 1 and QoS 0.
