@@ -127,7 +127,7 @@ impl Dispatch {
         sender: &Sender<'_>,
     ) -> Result<Published, Delayed> {
         let topic = publication.topic.as_str();
-        self.publish_in_order(publication.origin, topic, |dispatch, origin| {
+        self.with_number(publication.origin, topic, |dispatch, origin| {
             dispatch.publish_from_packet(publication, origin, sender)
         })
     }

@@ -10,7 +10,7 @@ impl Dispatch {
     /// Calls `publish` with the origin without its number, unless the message is a repeat from another node. Each way to
     /// publish a single message starts here.
     #[inline(always)]
-    pub(super) fn publish_in_order<E>(
+    pub(super) fn with_number<E>(
         &mut self,
         origin: Origin,
         topic: &str,

@@ -78,7 +78,7 @@ impl Dispatch {
         check_admission: impl FnOnce(&mut FanOut, &Router, &Plan<'_>) -> Option<NotAdmitted>,
     ) -> Result<Published, Obstacle> {
         let topic = message.topic();
-        self.publish_in_order(origin, topic, |dispatch, origin| {
+        self.with_number(origin, topic, |dispatch, origin| {
             let Ok(topic) = TopicName::new_bounded(topic, usize::MAX) else {
                 return Ok(Published::default());
             };
