@@ -87,6 +87,7 @@ impl ConnectingClient {
         let mut client = Client {
             kind: limits.client_kind(),
             protocol: self.peer.protocol,
+            has_resumed: resumes,
             session: attached.session,
             mqtt: negotiated.accept(turn.now, accept_options, turn.out),
             permissions: Permissions::new(listener.access.load_full(), principal),

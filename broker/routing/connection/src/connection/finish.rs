@@ -47,8 +47,9 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
     {
         connection.send_disconnect(&reason);
     } else if connection.is_connect_relayed_again(&reason) {
-        let session_expiry = connection.client.mqtt.session_expiry();
-        connection.publisher.discard_immediate_will(session_expiry);
+        connection
+            .publisher
+            .discard_will_of_attempt(&connection.client);
     }
     let is_moving = worker.router.is_moving();
     // Unsent output is written without waiting for the client, because a newer connection may be waiting for the

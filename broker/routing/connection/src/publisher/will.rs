@@ -55,11 +55,13 @@ impl Publisher {
         }
     }
 
-    /// Discards the will if the end of the connection would publish it at once. A delayed will stays, because the
-    /// connection may have cancelled that of an earlier one, and the client may not return.
-    pub fn discard_immediate_will(&mut self, session_expiry: u32) {
-        let will = self.will.as_ref();
-        if will.is_some_and(|will| will.delay.is_zero() || session_expiry == 0) {
+    /// Discards the will of a connection whose CONNECT is repeated. A delayed will of a resumed session stays, because
+    /// the connection may have cancelled that of an earlier one, and the client may not return.
+    pub fn discard_will_of_attempt(&mut self, client: &Client) {
+        let has_delay = self.will.as_ref().is_some_and(|will| !will.delay.is_zero());
+        let is_delayed = has_delay && client.mqtt.session_expiry() > 0;
+        // A new session has cancelled no will, and a repeated Clean Start would end it and publish this one.
+        if !is_delayed || !client.has_resumed {
             self.will = None;
         }
     }
