@@ -6,11 +6,12 @@ use std::time::Duration;
 use dunlin_metrics::Counter;
 use dunlin_node::{
     ClusterHealth, ClusterProblem, ClusterProblemKind, ClusterView, MemberState, MemberStatus,
-    Node, NodeId,
+    Node, NodeId, count_waiting,
 };
 use dunlin_router::Router;
 use dunlin_text::prometheus::{labelled_metric, metric_family};
 use dunlin_text::timestamps::unix_seconds;
+use futures_util::future::join_all;
 use prometheus::proto::{Metric, MetricFamily, MetricType};
 use tokio::time::timeout;
 
@@ -19,8 +20,8 @@ use crate::view::leader_metric;
 /// Names of the channels between two nodes, in the order of the counters for each channel.
 const CHANNELS: [&str; 3] = ["control", "messages", "bulk"];
 
-/// Time that a scrape waits for the connection over which another node takes its queue.
-const DETAILS_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time that a scrape waits for the connections over which other nodes take their queues.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 
 const GAUGE: MetricType = MetricType::GAUGE;
 const COUNTER: MetricType = MetricType::COUNTER;
@@ -315,21 +316,17 @@ fn problem_metrics(view: &ClusterView, troubles: &[ClusterProblem]) -> Vec<Metri
 
 /// Returns metrics of the messages that this node keeps for other nodes.
 async fn node_queue_metrics(view: &ClusterView, node: &Node, router: &Router) -> Vec<MetricFamily> {
+    let mut others: Vec<_> = view.state.members().collect();
+    others.retain(|member| member.node.id != node.id());
+    let counts = others
+        .iter()
+        .map(|member| count_unconfirmed(node, router, member.node.id, member.store.get()));
+    let counts = join_all(counts).await;
     let now_us = router.now().monotonic.0 * 1000;
     let now_ms = dunlin_text::timestamps::unix_millis(std::time::SystemTime::now());
     let (mut messages, mut bytes, mut ages) = (vec![], vec![], vec![]);
-    let mut others: Vec<_> = view.state.members().collect();
-    others.retain(|member| member.node.id != node.id());
-    for member in others {
+    for (member, count) in others.into_iter().zip(counts) {
         let queue = router.node_queue(member.store.get());
-        let mut count = node.unconfirmed_messages(member.node.id);
-        if let Some(queue) = &queue {
-            count += router.pending_messages(&queue.client_id);
-            // While the node takes its queue, only that connection knows the messages in flight.
-            if let Ok(Some(details)) = timeout(DETAILS_TIMEOUT, queue.details()).await {
-                count += details.inflight;
-            }
-        }
         let size = queue.as_ref().map_or(0, |queue| queue.queue_usage().1);
         let age_us = queue.map_or(0, |queue| {
             // Messages that release 0.2.0 has stored have no acceptance timestamp. The age is then
@@ -372,4 +369,16 @@ async fn node_queue_metrics(view: &ClusterView, node: &Node, router: &Router) ->
             ages,
         ),
     ]
+}
+
+/// Returns the number of messages on the link to the node `to`, and in the queue for its store.
+async fn count_unconfirmed(node: &Node, router: &Router, to: NodeId, store: u16) -> usize {
+    // The link is read first, because its messages can move to the queue.
+    let on_link = node.unconfirmed_messages(to);
+    if let Ok(Some(waiting)) = timeout(COUNT_TIMEOUT, count_waiting(router, store)).await {
+        return on_link + waiting;
+    }
+    // Without a connection, the session has the messages in flight. Those of a connection that doesn't answer are missing.
+    let queue = router.node_queue(store);
+    on_link + queue.map_or(0, |queue| router.pending_messages(&queue.client_id))
 }
