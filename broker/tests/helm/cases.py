@@ -18,8 +18,9 @@ import yaml
 from chart import CHART, DUNLIN, HELM, NAMESPACE, arguments, pod_of, refusal, render, run
 from config_check import hook_checks_configuration, node_variables
 from config_values import schema_matches_broker
+from dashboard import scrape
 from kube_api import Cluster
-from monitoring import alerts, scrape
+from monitoring import alerts
 from options import EXTENSIONS, options
 from plugin_images import IMAGE, PLUGIN_IMAGES, plugin_images
 from pods import Pods
