@@ -18,7 +18,7 @@ import yaml
 from chart import CHART, DUNLIN, HELM, NAMESPACE, arguments, pod_of, refusal, render, run
 from config_check import hook_checks_configuration, node_variables
 from config_values import schema_matches_broker
-from dashboard import scrape
+from dashboard import dashboard, scrape
 from kube_api import Cluster
 from monitoring import alerts
 from options import EXTENSIONS, options

@@ -68,6 +68,11 @@ fn alerts_fire_for_their_conditions() {
     run_case("alerts");
 }
 
+#[test]
+fn dashboard_adds_up_partitions_and_failover_instances() {
+    run_case("dashboard");
+}
+
 #[cfg(feature = "cluster")]
 #[test]
 fn pods_form_a_cluster() {
