@@ -64,6 +64,7 @@ pub(crate) fn view_of(state: &ClusterState, node: u64) -> ClusterView {
         clock_offsets_ms: Default::default(),
         diverged: Default::default(),
         deleted_stores: Vec::new(),
+        stopped_for: Default::default(),
         proposal_count: 0,
         is_current: true,
         awaited_for_recovery: None,

@@ -278,6 +278,8 @@ responses! {
         pub parent_id: Option<String>,
         /// For a failover instance, the ID of the node whose sessions it serves, unless that node was removed.
         pub failed_node_id: Option<String>,
+        /// True if the node was stopped on purpose, and has not come up since.
+        pub planned_stop: Option<bool>,
     }
 
     /// Replica that may lack acknowledged changes.

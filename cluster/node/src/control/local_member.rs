@@ -32,7 +32,7 @@ use crate::metadata::deleted_stores::{DeletedStore, DeletedStores, UnreplicatedS
 use crate::metadata::error::{MetadataError, Unreadable};
 use crate::metadata::lease::LeaseEnd;
 use crate::metadata::lost_members::LostMemberRemovals;
-use crate::metadata::planned_stop::PlannedStop;
+use crate::metadata::planned_stop::{PlannedStop, StopTimes};
 use crate::metadata::proposals::{Proposals, Reply};
 use crate::metadata::quiet_view::QuietView;
 use crate::metadata::reports::AppliedReports;
@@ -48,6 +48,7 @@ pub(crate) struct LocalMember {
     pub effects: Effects,
     pub reports: AppliedReports,
     pub deleted_stores: DeletedStores,
+    pub stop_times: StopTimes,
     pub snapshots: SnapshotTransfers,
     pub barriers: SubscriptionBarriers,
     pub retained_sync: RetainedSync,
@@ -85,6 +86,7 @@ impl LocalMember {
             lost_members: LostMemberRemovals::default(),
             reports: AppliedReports::default(),
             deleted_stores: DeletedStores::default(),
+            stop_times: StopTimes::default(),
             snapshots: SnapshotTransfers::default(),
             barriers: SubscriptionBarriers::new(effects.interests.clone()),
             effects,
@@ -490,6 +492,9 @@ impl ConsensusHandler for LocalMember {
             .map_err(|cause| self.unreadable(format!("entry {index}"), cause))?;
         if let Some(stop) = PlannedStop::from_proposal(&proposal, self.state_machine.state()) {
             self.effects.directory.note_planned_stop(stop);
+            let now = self.now().monotonic;
+            self.stop_times
+                .record(stop, self.state_machine.state(), now);
         }
         let sole_copies = UnreplicatedStores::of(self.state_machine.state());
         let removal_reply = self.lost_members.take_reply(&proposal);

@@ -1,6 +1,10 @@
 //! Recognizes the log entry with which a node stops on purpose.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use dunlin_meta::{ClusterState, Command, Epoch, Incarnation, Proposal, StoreId};
+use dunlin_time::Monotonic;
 
 /// Planned shutdown of the node that serves a session store. The cluster state doesn't distinguish it from a failure.
 #[derive(Clone, Copy, Debug)]
@@ -10,6 +14,27 @@ pub(crate) struct PlannedStop {
     pub incarnation: Incarnation,
     /// Epoch of the node that stops.
     pub epoch: Epoch,
+}
+
+/// Times at which this process has learned of planned stops, by the epoch that they have ended. At most one per member.
+#[derive(Default)]
+pub(crate) struct StopTimes(BTreeMap<Epoch, Monotonic>);
+
+impl StopTimes {
+    /// Records a stop, and forgets those of nodes that have come up again or were removed.
+    pub fn record(&mut self, stop: PlannedStop, state: &ClusterState, now: Monotonic) {
+        self.0
+            .retain(|epoch, _| state.members().any(|member| member.epoch == *epoch));
+        self.0.entry(stop.epoch).or_insert(now);
+    }
+
+    /// Returns the time since each stop.
+    pub fn ages(&self, now: Monotonic) -> BTreeMap<Epoch, Duration> {
+        self.0
+            .iter()
+            .map(|(epoch, at)| (*epoch, now - *at))
+            .collect()
+    }
 }
 
 impl PlannedStop {

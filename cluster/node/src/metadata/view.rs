@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
-use dunlin_meta::{ClusterState, MemberStatus, NodeId, StoreId};
+use dunlin_meta::{ClusterState, Epoch, MemberStatus, NodeId, StoreId};
 use dunlin_replication::FullDiskSpaceShare;
 
 use crate::frames::control::{NodeCondition, NodeMemory};
@@ -42,6 +43,9 @@ pub struct ClusterView {
     pub diverged: BTreeSet<NodeId>,
     /// Stores that were recently deleted with their sessions.
     pub deleted_stores: Vec<DeletedStore>,
+    /// Time since members have marked themselves as down, by the epoch that this has ended. Lacks the stops before the
+    /// start of this process.
+    pub stopped_for: BTreeMap<Epoch, Duration>,
     /// Number of batches of commands that this node has proposed since it started.
     pub proposal_count: u64,
     /// Whether this process has applied all log entries that were committed when it started.

@@ -1,12 +1,17 @@
 //! State of the members as operators see it. The status, metrics, logs and health checks all use
 //! this module, so that they agree.
 
+use std::time::Duration;
+
 use dunlin_meta::{Epoch, Member, MemberStatus, NodeId, OutdatedReplica, StoreId, UnixTime};
 use dunlin_peer::PeerStatus;
 use strum::{IntoStaticStr, VariantArray};
 
 use crate::frames::control::NodeCondition;
 use crate::metadata::view::ClusterView;
+
+/// Time by which the end of a link can precede the log entry with which its node stops. Shorter than any lease.
+const MAX_STOP_ENTRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The metadata log together with the state of this node's links. The log alone is outdated while
 /// the cluster has no majority.
@@ -93,6 +98,15 @@ impl<'a> ClusterHealth<'a> {
             self.is_reachable(node),
             self.unready_reason(node),
         )
+    }
+
+    /// Returns whether a member was stopped on purpose, and has not come up since.
+    pub fn is_stopped_on_purpose(self, member: &Member) -> bool {
+        let Some(&stopped_for) = self.view.stopped_for.get(&member.epoch) else {
+            return false;
+        };
+        let peer = self.peers.iter().find(|peer| peer.node == member.node.id);
+        was_linked_at_stop(peer.and_then(|peer| peer.disconnected_for), stopped_for)
     }
 
     /// Returns why the readiness check of a node fails, if the node has reported this.
@@ -217,9 +231,29 @@ impl<'a> ClusterHealth<'a> {
     }
 }
 
+/// Tells a planned stop from a broken link. A node also marks itself as down after it has lacked a link for a lease, which
+/// only the node at the other end of that link can recognize.
+fn was_linked_at_stop(disconnected_for: Option<Duration>, stopped_for: Duration) -> bool {
+    disconnected_for.is_none_or(|time| time <= stopped_for + MAX_STOP_ENTRY_DELAY)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_gives_up_after_a_broken_link_has_not_stopped_on_purpose() {
+        let stopped_for = Duration::from_secs(60);
+        for (seconds, expected) in [
+            (None, true),
+            (Some(10), true),
+            (Some(61), true),
+            (Some(63), false),
+        ] {
+            let disconnected_for = seconds.map(Duration::from_secs);
+            assert_eq!(was_linked_at_stop(disconnected_for, stopped_for), expected);
+        }
+    }
 
     #[test]
     fn only_a_joining_node_with_a_link_and_no_problem_is_starting_while_it_is_down() {

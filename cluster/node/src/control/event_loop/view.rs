@@ -38,6 +38,7 @@ impl Metadata {
                 .member
                 .deleted_stores
                 .recent(self.member.now().monotonic),
+            stopped_for: self.member.stop_times.ages(self.member.now().monotonic),
             proposal_count: self.member.proposals.count,
             is_current: self.consensus.has_caught_up_since_start(),
             awaited_for_recovery: awaited.map(|nodes| nodes.iter().map(name).collect()),
