@@ -21,6 +21,7 @@ TOKEN = secrets.token_hex(16)
 # Metrics that appear only after an event, such as the first heartbeat of another node.
 LATE_CLUSTER_METRICS = ["clock_ahead_seconds", "copies", "lag_entries", "link_packet_bytes", "round_trip_seconds"]
 LATE_PLUGIN_METRIC = "dunlin_plugin_value"
+ALARM_METRIC = 'dunlin_alarm{kind="bridge_disconnected"'
 
 
 def run(*command: str | Path) -> str:
@@ -106,7 +107,7 @@ def node_settings(number: int, ports: list[int], mqtt_port: int) -> str:
     """
 
 
-def single_settings(directory: Path, mqtt_port: int, remote_port: int) -> str:
+def single_settings(directory: Path, mqtt_port: int, remote_port: int, closed_port: int) -> str:
     certificate, key = directory / "certificate.pem", directory / "key.pem"
     run("openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=localhost", "-keyout", key, "-out", certificate)
     return f"""
@@ -120,6 +121,11 @@ def single_settings(directory: Path, mqtt_port: int, remote_port: int) -> str:
         addresses = ["127.0.0.1:{remote_port}"]
         topics = [{{ filter = "out" }}]
         map = "map"
+        # Raises an alarm.
+        [[bridges]]
+        name = "unreachable"
+        addresses = ["127.0.0.1:{closed_port}"]
+        topics = [{{ filter = "unused" }}]
         [[queues]]
         name = "queue"
         topics = ["unused"]
@@ -140,12 +146,12 @@ def single_settings(directory: Path, mqtt_port: int, remote_port: int) -> str:
 
 def observe(binary: Path) -> tuple[str, list[str]]:
     """Returns the OpenAPI document, and the metrics of a broker with all optional parts and of a cluster node."""
-    *admin_ports, single_port, first_port, second_port = free_ports(socket.SOCK_STREAM, 6)
+    *admin_ports, single_port, first_port, second_port, closed_port = free_ports(socket.SOCK_STREAM, 7)
     cluster_ports = free_ports(socket.SOCK_DGRAM, 2)
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         settings = [
-            single_settings(directory, single_port, first_port),
+            single_settings(directory, single_port, first_port, closed_port),
             node_settings(0, cluster_ports, first_port),
             node_settings(1, cluster_ports, second_port),
         ]
@@ -157,5 +163,5 @@ def observe(binary: Path) -> tuple[str, list[str]]:
         single.wait_for("/metrics", ['dunlin_bridge_connected{bridge="bridge"} 1'])
         # The plugin cannot map this message, and counts it in a metric of its own.
         publish = ["pub", "-h", "127.0.0.1", "-p", str(single_port), "-q", "1", "-t", "out", "-m", "{}"]
-        others = single.wait_for("/metrics", [LATE_PLUGIN_METRIC], lambda: run(binary, *publish))
+        others = single.wait_for("/metrics", [LATE_PLUGIN_METRIC, ALARM_METRIC], lambda: run(binary, *publish))
         return single.wait_for("/api/v1/openapi.json", ['"paths"']), [others, cluster]

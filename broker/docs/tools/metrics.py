@@ -11,9 +11,10 @@ from .pages import Chapter, Reference
 INTRODUCTION = """\
 Dunlin exports metrics for Prometheus at `/metrics` on `admin.address`. In a cluster, each node reports only its own metrics.
 
-- Metric labels name listeners, nodes, bridges, plugins, queues, streams and tenants, but never clients, users or topics.
-  The listener `$node` accepts the queued messages of other nodes.
+- Metric labels name listeners, nodes, bridges, plugins, queues, streams and tenants, but never users or topics. Only
+  `dunlin_alarm` names clients and their addresses. The listener `$node` accepts the queued messages of other nodes.
 - `dunlin_retained_messages` and `dunlin_publishes_unrouted_total` include the broker's own `$SYS` messages.
+- `dunlin_alarm` exists only while an alarm deserves an alert.
 - Histogram buckets are 50 µs, 100 µs, 200 µs and so on, up to 26 s.
 
 ## A token for Prometheus

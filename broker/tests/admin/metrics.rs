@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use dunlin_codec::{Connect, Properties, Property, Qos, SubscriptionOptions, Version};
 use dunlin_testkit::tls::Identity;
-use dunlin_testkit::{Client, Daemon, LISTENER, families, properties};
+use dunlin_testkit::{Client, Daemon, LISTENER, Wait, families, properties};
 use tempfile::TempDir;
 
 use crate::json;
@@ -27,7 +27,12 @@ fn broker_with_all_metrics() -> Daemon {
 fn the_reference_lists_all_metrics_and_promtool_accepts_them() {
     let daemon = broker_with_all_metrics();
     daemon.client("one").publish("a", b"x", Qos::AtLeastOnce);
-    let (_, scraped) = daemon.http("GET", "/metrics", "");
+    let alarm =
+        r#"dunlin_alarm{kind="bridge_disconnected",subject="unreachable",severity="critical","#;
+    let scraped = Wait::up_to(METRICS_TIMEOUT).every_ms(200).matching(
+        || daemon.http("GET", "/metrics", "").1,
+        |scraped| scraped.contains(alarm),
+    );
     families::expect_clean(&scraped);
     let mut expected = families::table("On every node");
     expected.extend(families::table("Bridges and webhooks"));

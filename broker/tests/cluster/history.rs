@@ -56,6 +56,11 @@ fn the_history_of_a_node_survives_its_failure_and_restart() {
         }
     }
     drop(monitor);
+    // Unlike a planned stop, a crash deserves an alert at once.
+    Wait::up_to(TIMEOUT).every_ms(200).until("the alert", || {
+        let (_, metrics) = nodes[0].http("GET", "/metrics", "");
+        metrics.contains(r#"dunlin_alarm{kind="node_unreachable",subject="dunlin-2","#)
+    });
     let history = wait_for(&nodes[0], "history", |it| {
         it["missing"] == json!(["dunlin-2"])
     });

@@ -1,6 +1,7 @@
 //! Tests clusters of several `dunlin` processes.
 
 mod access;
+mod alerts;
 mod api;
 mod audit;
 mod back_pressure;

@@ -3,6 +3,7 @@
 mod broker;
 pub mod census;
 mod config;
+pub mod increases;
 mod live_stats;
 mod mqtt;
 mod mqtt_login;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
 use dunlin_metrics::Counter;
 use dunlin_text::display::{capitalize, format_thousands};
@@ -24,18 +25,18 @@ pub fn problems(admin: &Admin) -> Vec<Problem> {
         .map(capitalize);
     let found = [
         (
-            "failover_waiting",
+            AlarmKind::FailoverWaiting,
             "Sessions wait for a copy",
             takeover_obstacle,
         ),
-        ("store_damaged", "Damaged files", describe(admin)),
+        (AlarmKind::StoreDamaged, "Damaged files", describe(admin)),
         (
-            "messages_damaged",
+            AlarmKind::MessagesDamaged,
             "Damaged messages were dropped",
             recent_loss(admin),
         ),
         (
-            "scrub_failing",
+            AlarmKind::ScrubFailing,
             "Files cannot be checked",
             scrub_error(admin),
         ),

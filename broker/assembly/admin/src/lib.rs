@@ -45,6 +45,7 @@ mod feed_state;
 mod feeds;
 mod forecast;
 mod http;
+mod limit_state;
 mod messages;
 mod metrics;
 mod oidc;

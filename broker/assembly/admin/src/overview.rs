@@ -2,10 +2,14 @@
 
 pub mod alarm_checks;
 pub mod alarms;
+pub mod alerts;
 mod backlogs;
 mod bridges;
+mod capacity;
 pub mod census;
+mod cluster;
 mod configuration;
+mod counters;
 pub mod events;
 mod feeds;
 mod flood;

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dunlin_api::cluster::Cluster as ClusterStatus;
 use dunlin_api::scrub::ScrubPass;
@@ -166,6 +166,10 @@ impl Cluster {
     }
 
     pub async fn brief_status(&self) -> Option<ClusterStatus> {
+        None
+    }
+
+    pub fn certificate_expiry(&self) -> Option<SystemTime> {
         None
     }
 

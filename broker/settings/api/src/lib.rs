@@ -13,6 +13,7 @@
 mod response;
 
 pub mod access;
+pub mod alarm_kind;
 pub mod audit;
 pub mod bans;
 pub mod bridges;

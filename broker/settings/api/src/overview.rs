@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::alarm_kind::AlarmKind;
 use crate::messages::Incident;
 use crate::operation::{Events, Operation};
 use crate::parameter::NODE;
@@ -121,6 +122,8 @@ responses! {
         pub kind: Option<String>,
         /// Name of the affected node, client, bridge or other item; empty if there is none.
         pub subject: Option<String>,
+        /// True if the problem is a node that was stopped on purpose.
+        pub planned_stop: Option<bool>,
     }
 
     /// Statistics with one value per second, oldest first.
@@ -160,7 +163,7 @@ responses! {
 impl Problem {
     /// Creates a problem that links to a page of the dashboard.
     pub fn new(
-        kind: &str,
+        kind: AlarmKind,
         subject: &str,
         title: impl Into<String>,
         text: impl Into<String>,
@@ -179,12 +182,21 @@ impl Problem {
             _ => "View settings",
         };
         Problem {
-            kind: Some(kind.into()),
+            kind: Some(kind.as_str().into()),
             subject: Some(subject.into()),
             title: title.into(),
             text: text.into(),
             page: page.iter().map(|part| (*part).to_owned()).collect(),
             action: action.into(),
+            planned_stop: None,
         }
+    }
+
+    /// Creates a problem with the summary and the remedy of its kind. `facts` consists of whole sentences.
+    pub fn from_facts(kind: AlarmKind, subject: &str, facts: &str, page: &[&str]) -> Self {
+        let row = kind.row();
+        let title = format!("{}: {subject}", row.summary);
+        let text = format!("{facts} {}", row.remedy);
+        Problem::new(kind, subject, title, text, page)
     }
 }

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
 use dunlin_bridge_runner::Bridges;
 use dunlin_catalog::CatalogStore;
@@ -192,7 +193,7 @@ impl Admin {
     }
 
     /// Creates a problem of this node that links to the dashboard's settings.
-    pub(crate) fn problem(&self, kind: &str, title: &str, text: impl Into<String>) -> Problem {
+    pub(crate) fn problem(&self, kind: AlarmKind, title: &str, text: impl Into<String>) -> Problem {
         Problem::new(kind, &self.name, title, text, &["settings"])
     }
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use dunlin_api::ErrorCode;
 use dunlin_config::effective::RunningConfig;
-use dunlin_config::{Config, ConfigRequest, LoadedConfig, wiring};
+use dunlin_config::{Config, ConfigRequest, EffectiveLimits, LoadedConfig, wiring};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::reloaded::Reloaded;
@@ -20,8 +20,8 @@ pub struct ActiveConfig {
     pub request: ConfigRequest,
     /// Configuration at startup and after the last reload.
     running: RefCell<Rc<RunningConfig>>,
-    /// Effective `limits.memory` of the current configuration. Detecting it reads a dozen files.
-    memory_limit_bytes: Cell<Option<u64>>,
+    /// Effective limits of the current configuration. Detecting them reads a dozen files.
+    limits: Cell<EffectiveLimits>,
     /// Error of the last reload, if it was refused.
     rejection: RefCell<Option<String>>,
     /// Whether the broker has started with its last accepted configuration, and has not accepted another one since.
@@ -66,7 +66,7 @@ impl ActiveConfig {
         ActiveConfig {
             request,
             running: RefCell::new(Rc::new(running)),
-            memory_limit_bytes: Cell::new(wiring::effective_limits(&loaded.config).memory_bytes),
+            limits: Cell::new(wiring::effective_limits(&loaded.config)),
             rejection: RefCell::default(),
             is_fallback: Cell::new(false),
             pending_restart: RefCell::default(),
@@ -92,13 +92,17 @@ impl ActiveConfig {
         self.pending_restart
             .replace(pending.iter().map(ToString::to_string).collect());
         self.running.replace(Rc::new(running));
-        self.memory_limit_bytes
-            .set(wiring::effective_limits(&loaded.config).memory_bytes);
+        self.limits.set(wiring::effective_limits(&loaded.config));
+    }
+
+    /// Returns the limits for this machine, as of the last start or reload.
+    pub fn effective_limits(&self) -> EffectiveLimits {
+        self.limits.get()
     }
 
     /// Returns the memory limit of the process, as of the last start or reload.
     pub fn memory_limit_bytes(&self) -> Option<u64> {
-        self.memory_limit_bytes.get()
+        self.limits.get().memory_bytes
     }
 
     /// Returns the changes since the start that need a restart.

@@ -14,6 +14,7 @@ use tokio::sync::broadcast;
 use tokio::time::Instant;
 
 use super::census::Census;
+use super::increases::Increases;
 use super::records::{Point, Records};
 use super::trends::Trends;
 
@@ -30,6 +31,7 @@ pub struct LiveStats {
     /// Statistics from the last scan of all sessions.
     pub census: RefCell<Census>,
     pub trends: RefCell<Trends>,
+    pub increases: RefCell<Increases>,
     /// Clients that have begun to flood this node within the last day, oldest first.
     pub floods: RefCell<Vec<Flood>>,
     /// State of the scheduled backups.

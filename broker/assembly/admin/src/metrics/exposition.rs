@@ -48,7 +48,8 @@ fn families(admin: &Admin) -> Vec<MetricFamily> {
     let bridges = bridges::families(&admin.bridges.borrow().stats());
     samples
         .map(|sample| family(sample.name, sample.help, [([], sample.value)]))
-        .chain([build_info(), alarms::family(admin)])
+        .chain([build_info()])
+        .chain(alarms::families(admin))
         .chain(traffic::families(admin))
         .chain(limits::families(admin))
         .chain(process::families())

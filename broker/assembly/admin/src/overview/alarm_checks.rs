@@ -121,6 +121,7 @@ fn to_alarm(problem: Problem) -> Alarm {
         title: cut(&problem.title, MAX_NAME_CHARS),
         text: cut(&problem.text, MAX_TEXT_CHARS),
         page: page.take_while(|it| it.len() <= MAX_NAME_CHARS).collect(),
+        is_planned_stop: problem.planned_stop == Some(true),
         ..Alarm::default()
     }
 }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::history::{self as api, ALARM_STATE, AlarmSummary, Alarms};
 
 use crate::call::Call;
@@ -21,14 +22,11 @@ impl MergedAlarm {
     /// and no text, which may quote files and errors.
     pub fn summary(&self) -> AlarmSummary {
         let mut value = self.common_fields();
-        let title = match &*self.alarm.kind {
-            "queue_nearly_full" => "The queue of a client is full or nearly full",
-            "tenant_quota_reached" => "A tenant has reached a quota",
-            "tenant_not_configured" => "A tenant is not configured",
-            "client_flooding" => "A client publishes far more than usual",
-            "shared_client_id" => "Several devices use the same client ID",
-            "login_failures" => "Logins from an address keep failing",
-            _ => return value,
+        let title = match self.alarm.kind.parse::<AlarmKind>().map(AlarmKind::row) {
+            Ok(row) if row.subject.is_private() => row.summary,
+            Ok(_) => return value,
+            // A kind of a later release may be about a client.
+            Err(_) => self.alarm.kind.as_str(),
         };
         (value.subject, value.title) = ("".into(), title.into());
         value
@@ -102,6 +100,29 @@ pub async fn list(call: &Call) -> Answer<Alarms> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn summaries_name_no_clients() {
+        for (kind, is_named) in [
+            ("disk_full", true),
+            ("client_throttled", false),
+            ("later", false),
+        ] {
+            let alarm = Alarm {
+                kind: kind.into(),
+                subject: "pump-7".into(),
+                title: "About pump-7".into(),
+                ..Alarm::default()
+            };
+            let nodes = BTreeSet::new();
+            let summary = MergedAlarm { alarm, nodes }.summary();
+            assert_eq!(
+                format!("{summary:?}").contains("pump-7"),
+                is_named,
+                "{kind}"
+            );
+        }
+    }
 
     #[test]
     fn overlapping_alarms_of_several_nodes_become_one() {

@@ -1,5 +1,6 @@
 //! The problem that queues are about to use up `limits.disk`.
 
+use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
 use dunlin_codec::Qos;
 use dunlin_router::admission::Shortage;
@@ -93,7 +94,7 @@ pub fn find(admin: &Admin) -> Option<Problem> {
     );
     let title = "Disk space for queues is running out";
     Some(Problem::new(
-        "backlog_space_low",
+        AlarmKind::BacklogSpaceLow,
         &admin.name,
         title,
         text,

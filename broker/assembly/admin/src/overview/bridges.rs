@@ -1,5 +1,6 @@
 //! Problems of bridges, webhooks and connectors.
 
+use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
 use dunlin_router::admission::Verdict;
 use dunlin_text::display::{capitalize, format_thousands};
@@ -37,14 +38,14 @@ pub fn find(bridge: &BridgeState) -> Vec<Problem> {
     if is_failing {
         let effect = bridge.effect_text();
         add(
-            "bridge_disconnected",
+            AlarmKind::BridgeDisconnected,
             format!("{subject} is {}", bridge.down_text()),
             format!("Last error: {error}. The broker keeps retrying. {effect}{advice}"),
         );
     }
     if bridge.is_closed_by_dead_letters {
         add(
-            "bridge_queue_nearly_full",
+            AlarmKind::BridgeQueueNearlyFull,
             format!("{subject} has no room for dead letters"),
             bridge.effect_text(),
         );
@@ -64,7 +65,7 @@ pub fn find(bridge: &BridgeState) -> Vec<Problem> {
             )
         };
         add(
-            "bridge_queue_nearly_full",
+            AlarmKind::BridgeQueueNearlyFull,
             format!("{subject} {state}"),
             format!(
                 "{cause} Queued: {queue}. A full queue {does} ({keys}). `dunlin bridges --purge {name}` empties it."
@@ -73,7 +74,7 @@ pub fn find(bridge: &BridgeState) -> Vec<Problem> {
     }
     if bridge.is_queue_full {
         add(
-            "bridge_queue_full",
+            AlarmKind::BridgeQueueFull,
             format!("{subject} {title}"),
             bridge.effect_text(),
         );
@@ -85,7 +86,7 @@ pub fn find(bridge: &BridgeState) -> Vec<Problem> {
         );
         let title = format!("{subject} has dead letters");
         problems.push(Problem::new(
-            "bridge_dead_letters",
+            AlarmKind::BridgeDeadLetters,
             name,
             title,
             text,

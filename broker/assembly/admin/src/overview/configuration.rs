@@ -1,5 +1,6 @@
 //! Problems with the configuration of this node.
 
+use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
 
 use crate::context::Admin;
@@ -10,14 +11,22 @@ pub fn find(admin: &Admin) -> Vec<Problem> {
         let text = format!(
             "{error}. The broker keeps its previous configuration. Correct the error: without --fallback-config, it prevents a restart."
         );
-        problems.push(admin.problem("configuration_rejected", "Configuration rejected", text));
+        problems.push(admin.problem(
+            AlarmKind::ConfigurationRejected,
+            "Configuration rejected",
+            text,
+        ));
     }
     if let Some(error) = admin.catalog.settings.error() {
         let error = error.lines().next().unwrap_or_default();
         let text = format!(
             "{error}. The broker keeps trying, and a node of a cluster refuses new clients meanwhile. Correct the error, or run `dunlin config rollback`."
         );
-        problems.push(admin.problem("settings_failed", "Managed settings not applied", text));
+        problems.push(admin.problem(
+            AlarmKind::SettingsFailed,
+            "Managed settings not applied",
+            text,
+        ));
     }
     let pending = admin.config.pending_restart();
     if !pending.is_empty() && !admin.config.running().current.is_failover {
@@ -25,7 +34,7 @@ pub fn find(admin: &Admin) -> Vec<Problem> {
             "Restart the broker to apply these changes of its configuration: {}.",
             pending.join("; ")
         );
-        problems.push(admin.problem("restart_pending", "Restart pending", text));
+        problems.push(admin.problem(AlarmKind::RestartPending, "Restart pending", text));
     }
     problems
 }

@@ -1,5 +1,6 @@
 //! Problems of declared queues and streams.
 
+use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
 use dunlin_codec::Qos;
 use dunlin_queues::{FeedKind, FeedStatus, QueueSettings, Settings};
@@ -7,6 +8,7 @@ use dunlin_reconciler::partitions;
 use dunlin_router::admission::{Shortage, Verdict};
 use dunlin_text::display::{capitalize, format_thousands};
 
+use super::counters;
 use crate::context::Admin;
 use crate::feed_state::{self, limit_of_queue, oldest_age_seconds};
 use crate::{forecast, verdicts};
@@ -22,7 +24,7 @@ pub async fn current(admin: &Admin) -> Vec<Problem> {
         let text = "They take no messages on this node until it has store = \"disk\".";
         let title = "Queues and streams cannot start";
         return vec![Problem::new(
-            "queues_unsupported",
+            AlarmKind::QueuesUnsupported,
             &admin.name,
             title,
             text,
@@ -51,7 +53,7 @@ fn partition_problems(admin: &Admin) -> Vec<Problem> {
         );
         let text = capitalize(&format!("{change}."));
         problems.push(Problem::new(
-            "partitions_unchanged",
+            AlarmKind::PartitionsUnchanged,
             &change.name,
             title,
             text,
@@ -77,7 +79,7 @@ fn problems_of_queue_or_stream(admin: &Admin, partitions: &[FeedStatus]) -> Vec<
             });
             queue_problems(&status, settings, verdict)
         }
-        Some(Settings::Stream(_)) => Vec::new(),
+        Some(Settings::Stream(_)) => Vec::from_iter(counters::of_stream(admin, &status)),
         None => problem_if_undeclared_with_messages(&status)
             .into_iter()
             .collect(),
@@ -102,7 +104,7 @@ fn queue_problems(
         let text = format!(
             "It has reached {limit}, so {effect}. Messages: {messages}. Add workers,{dead_letters} raise the limit, or run `dunlin queues purge {name}`."
         );
-        add("work_queue_full", "is full", text);
+        add(AlarmKind::WorkQueueFull, "is full", text);
     }
     if status.is_blocked {
         let text = format!(
@@ -110,7 +112,7 @@ fn queue_problems(
              have, or that wait for their key, a retry or a permission. \
              `dunlin queues show {name}` lists the workers with their filters and overdue messages."
         );
-        add("work_queue_blocked", "is blocked", text);
+        add(AlarmKind::WorkQueueBlocked, "is blocked", text);
     }
     let age = oldest_age_seconds(status);
     if status.consumers.is_empty() && status.messages > 0 && age >= MIN_UNATTENDED_SECONDS {
@@ -118,14 +120,14 @@ fn queue_problems(
             "Waiting messages: {messages}, the oldest for {}. Start a worker that subscribes to $queue/{name}.",
             forecast::describe(age)
         );
-        add("work_queue_no_workers", "has no workers", text);
+        add(AlarmKind::WorkQueueNoWorkers, "has no workers", text);
     }
     if status.dead_letters > 0 {
         let text = format!(
             "Messages that no worker has processed: {}. List them with `dunlin queues dead-letters {name}`, then retry or discard them.",
             format_thousands(status.dead_letters)
         );
-        add("work_queue_dead_letters", "has dead letters", text);
+        add(AlarmKind::WorkQueueDeadLetters, "has dead letters", text);
     }
     problems
 }
@@ -134,8 +136,8 @@ fn problem_if_undeclared_with_messages(status: &FeedStatus) -> Option<Problem> {
     let stored = Some(status.messages + status.dead_letters).filter(|it| *it > 0)?;
     let (word, name) = (status.id.kind().as_str(), status.id.name());
     let kind = match status.id.kind() {
-        FeedKind::Queue => "work_queue_undeclared",
-        FeedKind::Stream => "stream_undeclared",
+        FeedKind::Queue => AlarmKind::WorkQueueUndeclared,
+        FeedKind::Stream => AlarmKind::StreamUndeclared,
     };
     let text = format!(
         "It takes and delivers no messages, but keeps those that it has: {}. Declare it again, or run `dunlin {word}s delete {name}`.",
@@ -144,7 +146,7 @@ fn problem_if_undeclared_with_messages(status: &FeedStatus) -> Option<Problem> {
     Some(problem(status, kind, "is no longer declared", text))
 }
 
-fn problem(status: &FeedStatus, kind: &str, state: &str, text: String) -> Problem {
+fn problem(status: &FeedStatus, kind: AlarmKind, state: &str, text: String) -> Problem {
     let (word, name) = (status.id.kind().as_str(), status.id.name());
     let title = format!("{} \"{name}\" {state}", capitalize(word));
     Problem::new(kind, name, title, text, &[&format!("{word}s"), name])

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
 use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, Session};
 use dunlin_text::display::format_thousands;
@@ -94,7 +95,7 @@ fn describe(flood: &Flood, rate: f64) -> Option<Problem> {
     let id = &*flood.client_id;
     let title = format!("Client {id} publishes far more than usual");
     Some(Problem::new(
-        "client_flooding",
+        AlarmKind::ClientFlooding,
         id,
         title,
         text,

@@ -2,11 +2,11 @@
 
 use std::time::SystemTime;
 
+use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::history::{History, Outage, RANGE};
 use dunlin_text::timestamps::unix_millis;
 
 use super::alarms::merged;
-use super::problems::NODE_UNREACHABLE;
 use crate::call::Call;
 use crate::context::records::{Point, RANGES, Range, Records};
 use crate::http::reply::Answer;
@@ -70,7 +70,9 @@ fn outages(records: &Records, own_name: &str, from_at: u64, now: u64) -> Vec<Out
     };
     let mut outages = Vec::new();
     for alarm in merged(records, own_name).into_iter().map(|it| it.alarm) {
-        if alarm.kind == NODE_UNREACHABLE && alarm.cleared_at.is_none_or(|end| end >= from_at) {
+        if alarm.kind == AlarmKind::NodeUnreachable.as_str()
+            && alarm.cleared_at.is_none_or(|end| end >= from_at)
+        {
             // Detecting a failure takes several seconds, so let the outage begin at the node's last sample.
             let start = last_sample(&alarm.subject, alarm.raised_at);
             let start = start.filter(|at| alarm.raised_at - at <= MAX_ALARM_DELAY_MS);
@@ -141,7 +143,7 @@ mod tests {
         assert_eq!(found["p99_ms"][150], Value::Null);
 
         let problem = Alarm {
-            kind: NODE_UNREACHABLE.into(),
+            kind: AlarmKind::NodeUnreachable.as_str().into(),
             subject: "b".into(),
             ..Alarm::default()
         };

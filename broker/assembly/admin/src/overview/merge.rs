@@ -78,6 +78,7 @@ fn merge_series<T: Copy>(whole: &mut [T], part: Vec<T>, merge: fn(T, T) -> T) {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_api::alarm_kind::AlarmKind;
     use hyper::StatusCode;
     use serde_json::json;
 
@@ -85,7 +86,7 @@ mod tests {
 
     #[test]
     fn problems_are_identified_by_kind_and_subject() {
-        let problem = |subject, text| Problem::new("disk_full", subject, "", text, &[]);
+        let problem = |subject, text| Problem::new(AlarmKind::DiskFull, subject, "", text, &[]);
         assert!(is_same(&problem("a", "1 MiB"), &problem("a", "2 MiB")));
         assert!(!is_same(&problem("a", "1 MiB"), &problem("b", "1 MiB")));
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use dunlin_api::cluster::{Cluster, Member};
+use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
 use dunlin_plugin_loader::plugins::PluginStats;
 use dunlin_router::admission::Verdict;
@@ -15,25 +15,18 @@ use dunlin_router::{
 };
 use dunlin_text::display::{capitalize, format_bytes, format_thousands};
 
-use super::members::{describe_sessions, is_running};
-use super::{backlogs, bridges, census, feeds, flood, refusals};
+use super::{backlogs, bridges, capacity, census, cluster, counters, feeds, flood, refusals};
 use crate::bridge_state;
 use crate::context::Admin;
 use crate::plugin_state::is_paused_only_for_some_users;
 use crate::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState};
 use crate::verdicts;
 
-/// Value of `Problem::kind` for a node that is down or unreachable.
-pub const NODE_UNREACHABLE: &str = "node_unreachable";
-/// Value of `Problem::kind` for a node whose disk is stalled.
-const DISK_STALLED: &str = "disk_stalled";
 /// Maximum number of nearly full queues, or tenants of a failing plugin, that are named. The others are only counted.
 const MAX_NAMES_LISTED_IN_PROBLEMS: usize = 3;
 /// A certificate is reported as a problem if it expires within this time.
 const MIN_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(30 * DAY);
 const DAY: u64 = 24 * 60 * 60;
-/// Maximum number of cluster changes that a node may have left to apply. With more, it is reported as lagging.
-const MAX_LAG: u64 = 1000;
 /// Expected wait for a password check above which a problem is reported. Many clients give up after 5 to 30 seconds.
 const PASSWORD_WAIT_ALARM_THRESHOLD: Duration = Duration::from_secs(3);
 /// Time after which a scheduled backup that is still not complete is reported.
@@ -45,23 +38,24 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let mut problems = resource_problems(admin);
     problems.extend(backlogs::find(admin));
     problems.extend(crate::damage::problems(admin));
-    problems.extend(super::tenants::find(admin));
     problems.extend(delayed_logins_problem(admin));
     problems.extend(postponed_expiry(admin));
     problems.extend(missing_backup(admin));
     if let Some(status) = admin.cluster.brief_status().await {
         // The overview merges the problems of all nodes, so it must say which node has them.
-        // The quotas of tenants apply to the whole cluster.
-        let is_local =
-            |problem: &&mut Problem| problem.kind.as_deref() != Some("tenant_quota_reached");
-        for problem in problems.iter_mut().filter(is_local) {
+        for problem in &mut problems {
             problem.title = format!("{} on {}", problem.title, admin.name);
         }
-        problems.extend(nodes(&status));
+        problems.extend(cluster::find(&status));
+        problems.extend(cluster::unrenewed_certificate(admin));
     } else if admin.disk.is_stalled() {
         let text = "Slow writes or syncs delay acknowledgements. Check the disk and other programs that use it.";
-        problems.insert(0, admin.problem(DISK_STALLED, "Disk stalled", text));
+        problems.insert(
+            0,
+            admin.problem(AlarmKind::DiskStalled, "Disk stalled", text),
+        );
     }
+    problems.extend(super::tenants::find(admin));
     let certificates = admin.certificates();
     problems.extend(certificates.iter().filter_map(|(listener, file, end)| {
         expiring_certificate(listener, file, end.duration_since(SystemTime::now()).ok())
@@ -84,6 +78,9 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     problems.extend(refusals::throttled_clients(&incidents, SystemTime::now()));
     problems.extend(flood::flooding_client_problems(admin, sessions));
     problems.extend(queues(sessions, &admin.router));
+    problems.extend(counters::of_bridges(admin));
+    problems.extend(counters::of_node(admin));
+    problems.extend(capacity::find(admin));
     problems
 }
 
@@ -94,7 +91,7 @@ fn resource_problems(admin: &Admin) -> Vec<Problem> {
             "{why}. Retained messages and messages above QoS 0 are rejected. Free some space, or \
              lower limits.disk_reserve."
         );
-        problems.push(admin.problem("disk_full", "Disk full", text));
+        problems.push(admin.problem(AlarmKind::DiskFull, "Disk full", text));
     }
     if let Some(file) = admin.loss_notice.file() {
         let text = format!(
@@ -102,10 +99,14 @@ fn resource_problems(admin: &Admin) -> Vec<Problem> {
              delete that file to clear this alarm.",
             file.display()
         );
-        problems.push(admin.problem("data_lost", "Stored data was lost", text));
+        problems.push(admin.problem(AlarmKind::DataLost, "Stored data was lost", text));
     }
     problems.extend(super::configuration::find(admin));
     problems.extend(low_memory(admin));
+    if admin.router.is_short_of_memory() {
+        let text = "The process exceeds limits.memory, and drops messages from the largest queues.";
+        problems.push(admin.problem(AlarmKind::MemoryFull, "Memory full", text));
+    }
     problems
 }
 
@@ -130,7 +131,7 @@ fn low_memory(admin: &Admin) -> Option<Problem> {
         "{pressure}. Raise limits.memory, or delete unused sessions and retained messages. {queues}"
     );
     Some(Problem::new(
-        "memory_low",
+        AlarmKind::MemoryLow,
         &admin.name,
         "Memory low",
         text,
@@ -151,28 +152,28 @@ fn postponed_expiry(admin: &Admin) -> Option<Problem> {
         downtime.grace_left(now).as_secs().div_ceil(60)
     );
     let title = "Long downtime or wrong clock";
-    Some(admin.problem("clock_unconfirmed", title, text))
+    Some(admin.problem(AlarmKind::ClockUnconfirmed, title, text))
 }
 
-/// Reports a scheduled backup that has failed or does not end.
-fn missing_backup(admin: &Admin) -> Option<Problem> {
+/// Reports a scheduled backup that has failed, and one that has been due for long.
+fn missing_backup(admin: &Admin) -> Vec<Problem> {
     let schedule = admin.live_stats.backups.borrow();
-    let overdue = schedule.overdue(Instant::now());
-    let (kind, title, text) = if let Some(error) = schedule.problem() {
+    let mut problems = Vec::new();
+    if let Some(error) = schedule.problem() {
         let text = format!(
             "Last error: {error}. The broker keeps retrying, and keeps the earlier backups."
         );
-        ("backup_failed", "Backup failed", text)
-    } else if overdue > MAX_BACKUP_DELAY {
+        problems.push(admin.problem(AlarmKind::BackupFailed, "Backup failed", text));
+    }
+    let overdue = schedule.overdue(Instant::now());
+    if overdue > MAX_BACKUP_DELAY {
         let minutes = overdue.as_secs() / 60;
         let text = format!(
             "A backup has been due for {minutes} min. Check the disk of backup.directory on all nodes."
         );
-        ("backup_overdue", "Backup overdue", text)
-    } else {
-        return None;
-    };
-    Some(admin.problem(kind, title, text))
+        problems.push(admin.problem(AlarmKind::BackupOverdue, "Backup overdue", text));
+    }
+    problems
 }
 
 /// Reports a long queue of password hashes on this node.
@@ -186,84 +187,8 @@ fn delayed_logins_problem(admin: &Admin) -> Option<Problem> {
             format_thousands(backlog.clients as u64),
             backlog.duration.as_secs()
         );
-        Problem::new("password_queue", &admin.name, "Logins are delayed", text, &["refused"])
+        Problem::new(AlarmKind::PasswordQueue, &admin.name, "Logins are delayed", text, &["refused"])
     })
-}
-
-/// Finds nodes that are down or lagging, and problems between nodes, in the status of the cluster.
-fn nodes(status: &Cluster) -> Vec<Problem> {
-    let troubles = || status.problems.iter();
-    let problem = |node: &Member| {
-        let (name, is_instance) = (node.name.as_str(), node.failover_instance);
-        let label = if is_instance {
-            capitalize(&status.label(node))
-        } else {
-            name.to_owned()
-        };
-        // A node with a stalled disk is reported as a separate problem, because it needs no restart.
-        let is_stalled =
-            troubles().any(|trouble| trouble.kind == "stall" && trouble.subject == name);
-        let is_lost = !is_running(&node.status) && !is_instance && !is_stalled;
-        // A node that is down only has a reason while it runs, and is linked to this one.
-        let reason = node
-            .unready_reason
-            .as_ref()
-            .map(|reason| format!("The node runs, but is not ready: {reason}"));
-        let cause = is_lost.then(|| reason.as_deref().unwrap_or("No response"));
-        if let Some(error) = node.error.as_deref().or(cause) {
-            let end = if error.ends_with(['.', '?']) { "" } else { "." };
-            let state = if node.status == "down" {
-                "down"
-            } else {
-                "unreachable"
-            };
-            let is_voter = troubles().any(|it| it.kind == "voters" && it.subject == name);
-            let vote = if is_voter {
-                " The cluster lacks its vote."
-            } else {
-                ""
-            };
-            let sessions = describe_sessions(status, node);
-            let remedy = if is_instance {
-                "Check the node that runs it.".to_owned()
-            } else if reason.is_some() {
-                "If this lasts, see its log, and check its links to all other nodes.".to_owned()
-            } else {
-                format!("Restart the node, or remove it permanently: dunlin cluster remove {name}.")
-            };
-            let text = format!("{error}{end}{vote} {sessions} {remedy}");
-            return Some(Problem::new(
-                NODE_UNREACHABLE,
-                name,
-                format!("{label} is {state}"),
-                text,
-                &["cluster"],
-            ));
-        }
-        let behind = status.index.saturating_sub(node.applied?);
-        (behind > MAX_LAG).then(|| {
-            let text = format!(
-                "The node has {} cluster changes left to apply and delays its clients until then. If this \
-                 persists, its disk or CPU is too slow.",
-                format_thousands(behind)
-            );
-            Problem::new("node_lagging", name, format!("{label} is lagging"), text, &["cluster"])
-        })
-    };
-    // Leave out problems that are reported elsewhere: each node reports its own disk and configuration, and unreachable
-    // voters are reported as unreachable nodes.
-    let troubles =
-        troubles().filter(|it| !["damage", "disk", "configuration", "voters"].contains(&&*it.kind));
-    let troubles = troubles.map(|it| {
-        let kind = match &*it.kind {
-            "stall" => DISK_STALLED.into(),
-            kind => format!("cluster_{kind}"),
-        };
-        let title = format!("Cluster: {}", it.title);
-        Problem::new(&kind, &it.subject, title, &it.text, &["cluster"])
-    });
-    let nodes = status.nodes.iter().filter_map(problem);
-    nodes.chain(troubles).collect()
 }
 
 /// Reports a certificate that expires soon. `left` is its remaining validity, or `None` if it has expired.
@@ -282,7 +207,7 @@ fn expiring_certificate(listener: &str, file: &Path, left: Option<Duration>) -> 
         file.display()
     );
     Some(Problem::new(
-        "certificate_expiring",
+        AlarmKind::CertificateExpiring,
         listener,
         title,
         text,
@@ -317,7 +242,7 @@ fn failing_plugin(plugin: PluginStats) -> Option<Problem> {
     };
     let title = format!("Plugin \"{}\" is failing{scope}", plugin.name);
     Some(Problem::new(
-        "plugin_failing",
+        AlarmKind::PluginFailing,
         &plugin.name,
         title,
         text,
@@ -385,7 +310,13 @@ fn full_queue(session: &Session, queue: &ClientQueueState) -> Problem {
         text += &format!(" Raise the limit, {}.", remedy_for_full_queue(id));
     }
     let title = format!("Queue of {id} is {state}");
-    Problem::new("queue_nearly_full", id, title, text, &["clients", id])
+    Problem::new(
+        AlarmKind::QueueNearlyFull,
+        id,
+        title,
+        text,
+        &["clients", id],
+    )
 }
 
 /// Finds clients whose queues are nearly full, fullest first.
@@ -415,7 +346,7 @@ fn queues(sessions: &[Arc<Session>], router: &Router) -> Vec<Problem> {
         let text = "If this affects many clients, look for a common cause, such as the network or a topic \
                     with too many messages.";
         problems.push(Problem::new(
-            "more_queues_nearly_full",
+            AlarmKind::MoreQueuesNearlyFull,
             "",
             title,
             text,
@@ -427,13 +358,7 @@ fn queues(sessions: &[Arc<Session>], router: &Router) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-
-    fn problems(status: serde_json::Value) -> Vec<Problem> {
-        nodes(&serde_json::from_value(status).expect("a status"))
-    }
 
     #[test]
     fn a_failing_plugin_names_its_tenants() {
@@ -488,59 +413,5 @@ mod tests {
             Some("A certificate expires today")
         );
         assert_eq!(title(None).as_deref(), Some("A certificate has expired"));
-    }
-
-    #[test]
-    fn a_failed_node_names_the_replica_once_that_serves_its_sessions() {
-        let text = |failed: &str, state: &str| {
-            let status = json!({ "nodes": [
-                { "id": "3", "name": "c", "status": "down" },
-                { "id": "2", "name": "b", "status": "ready" },
-                { "id": "5", "status": state, "failover_instance": true, "parent_id": "2", "failed_node_id": failed },
-            ] });
-            problems(status).remove(0).text
-        };
-        let served = text("3", "ready");
-        assert!(
-            served.contains("The replica on b serves") && !served.contains("queue"),
-            "{served}"
-        );
-        for queued in [text("3", "down"), text("4", "ready")] {
-            assert!(queued.contains("Other nodes queue messages"), "{queued}");
-        }
-    }
-
-    #[test]
-    fn a_running_node_that_is_down_has_its_reason_instead_of_the_advice_to_remove_it() {
-        let node = json!({ "name": "c", "status": "down", "unready_reason": "waiting for b" });
-        let text = problems(json!({ "nodes": [node] })).remove(0).text;
-        assert!(
-            text.contains("waiting for b") && !text.contains("remove"),
-            "{text}"
-        );
-    }
-
-    #[test]
-    fn nodes_that_are_down_or_lagging_are_reported() {
-        let status = json!({ "index": 5000, "nodes": [
-            { "name": "a", "applied": 4990, "error": null },
-            { "name": "b", "applied": 10, "error": null },
-            { "name": "c", "applied": null, "error": "no answer from 10.0.0.3:7883" },
-        ], "problems": [
-            { "kind": "clock", "subject": "b", "title": "the clock of b differs", "text": "3 hours behind" },
-            { "kind": "voters", "subject": "c", "text": "voter c is unreachable" },
-        ] });
-        let titles: Vec<_> = problems(status)
-            .into_iter()
-            .map(|it| format!("{} {}: {}", it.kind.unwrap(), it.subject.unwrap(), it.title))
-            .collect();
-        assert_eq!(
-            titles,
-            [
-                "node_lagging b: b is lagging",
-                "node_unreachable c: c is unreachable",
-                "cluster_clock b: Cluster: the clock of b differs"
-            ]
-        );
     }
 }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
+use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
 use dunlin_connection::{TAKEOVER_EVENT, THROTTLED_EVENT};
 use dunlin_metrics::{Incident, IncidentRecord, MAX_STREAK_GAP};
@@ -49,7 +50,7 @@ pub fn takeover_and_login_problems(
         .collect();
     if let Some(more) = format_count_beyond_named_limit(&takeovers) {
         problems.push(Problem::new(
-            "more_shared_client_ids",
+            AlarmKind::MoreSharedClientIds,
             "",
             format!("More client IDs are shared: {more}"),
             "Check whether devices were cloned from one image or configuration.",
@@ -60,7 +61,7 @@ pub fn takeover_and_login_problems(
     problems.extend(named.map(|it| login_failures(it, &times(it))));
     if let Some(more) = format_count_beyond_named_limit(&logins) {
         problems.push(Problem::new(
-            "more_login_failures",
+            AlarmKind::MoreLoginFailures,
             "",
             format!("Logins from more addresses keep failing: {more}"),
             "Check whether a password has changed, or whether someone is guessing passwords.",
@@ -80,7 +81,13 @@ pub fn throttled_clients(records: &[IncidentRecord], now: SystemTime) -> Vec<Pro
         let cause = capitalize(&streak.incidents[0].cause);
         let text = format!("{cause}. Raise the limit, simplify the rules, or add CPUs.");
         let title = format!("Client {id} is throttled");
-        Problem::new("client_throttled", id, title, text, &["refused", id])
+        Problem::new(
+            AlarmKind::ClientThrottled,
+            id,
+            title,
+            text,
+            &["refused", id],
+        )
     };
     throttled.iter().take(MAX_NAMED).map(problem).collect()
 }
@@ -131,7 +138,7 @@ fn shared_client_id_problem(streak: &RepeatedIncidents<'_>, times: &str) -> Prob
          there is only one, check why it keeps reconnecting."
     );
     let title = format!("Several devices use the client ID {id}");
-    Problem::new("shared_client_id", id, title, text, &["refused", id])
+    Problem::new(AlarmKind::SharedClientId, id, title, text, &["refused", id])
 }
 
 fn login_failures(streak: &RepeatedIncidents<'_>, times: &str) -> Problem {
@@ -148,7 +155,7 @@ fn login_failures(streak: &RepeatedIncidents<'_>, times: &str) -> Problem {
     let title = format!("Logins from {address} keep failing");
     let filter = if address == NO_ADDRESS { "" } else { address };
     let page = ["refused", filter, "Client refused"];
-    Problem::new("login_failures", address, title, text, &page)
+    Problem::new(AlarmKind::LoginFailures, address, title, text, &page)
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! The problems that a tenant has reached a quota, or is not configured.
+//! The problems that a tenant is near a quota, has reached one, or is not configured.
 
 use std::collections::BTreeSet;
 
+use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
 use dunlin_config::TenantConfig;
 use dunlin_queues::{Definition, FeedId, FeedKind};
@@ -14,8 +15,10 @@ use crate::context::Admin;
 
 /// Maximum number of declared queues that a problem names.
 const MAX_NAMED: usize = 3;
+/// Percentage of `max_stored_bytes` above which a tenant is reported.
+const LOW_STORAGE_PERCENT: u64 = 90;
 
-/// Returns a problem for each tenant whose messages or new clients are refused.
+/// Returns a problem for each tenant whose messages or new clients are refused, or soon will be.
 pub fn find(admin: &Admin) -> Vec<Problem> {
     let running = admin.config.running();
     let configured = running.current.config.tenants.iter();
@@ -34,7 +37,7 @@ fn not_configured(name: &str) -> Problem {
          name = \"{name}\" on all nodes. If the tenant is gone for good, run `dunlin tenants delete {name}`."
     );
     let title = format!("The tenant {name} is not configured");
-    problem("tenant_not_configured", name, title, text)
+    problem(AlarmKind::TenantNotConfigured, name, title, text)
 }
 
 fn check(admin: &Admin, tenant: &TenantConfig) -> Option<Problem> {
@@ -60,14 +63,29 @@ fn check(admin: &Admin, tenant: &TenantConfig) -> Option<Problem> {
     } else if refuses(local.sessions + remote.sessions, tenant.max_sessions) {
         "max_sessions, so new persistent sessions are refused. Delete unused sessions, or raise the quota."
     } else {
-        return None;
+        return low_storage(name, &account);
     };
     let text = format!("The tenant {name} has reached {text}{details}");
     let title = format!("The tenant {name} has reached a quota");
-    Some(problem("tenant_quota_reached", name, title, text))
+    Some(problem(AlarmKind::TenantQuotaReached, name, title, text))
 }
 
-fn problem(kind: &str, name: &str, title: String, text: String) -> Problem {
+fn low_storage(name: &str, account: &TenantAccount) -> Option<Problem> {
+    let quota = account.quota()?;
+    let used = account.stored_bytes();
+    (used.saturating_mul(100) > quota.saturating_mul(LOW_STORAGE_PERCENT)).then(|| {
+        let kind = AlarmKind::TenantStorageLow;
+        let [used, quota] = [used, quota].map(format_bytes);
+        let text = format!(
+            "The tenant {name} uses {used} of {quota}. {}",
+            kind.row().remedy
+        );
+        let title = format!("The tenant {name} is near its storage quota");
+        problem(kind, name, title, text)
+    })
+}
+
+fn problem(kind: AlarmKind, name: &str, title: String, text: String) -> Problem {
     Problem {
         action: "View tenant".into(),
         ..Problem::new(kind, name, title, text, &["tenants", name])

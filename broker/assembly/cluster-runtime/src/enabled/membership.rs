@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use dunlin_api::cluster::Cluster as ClusterStatus;
 use dunlin_bridge_runner::internal_connections::ConnectorFactory;
@@ -347,6 +348,11 @@ impl Cluster {
     /// Returns the [status](Self::status) without the numbers of sessions and filters, for periodic checks.
     pub async fn brief_status(&self) -> Option<ClusterStatus> {
         status::status(self.0.as_ref()?, false).await
+    }
+
+    /// Returns the expiry of the certificate with which this node links to the others, if it belongs to a cluster.
+    pub fn certificate_expiry(&self) -> Option<SystemTime> {
+        self.0.as_ref().map(|node| node.certificate_expiries().0)
     }
 
     /// Returns the cluster metrics, or none if the broker belongs to no cluster.

@@ -66,6 +66,7 @@ pub async fn status(node: &Node, has_counts: bool) -> Option<Cluster> {
             failover_instance: parent.is_some(),
             parent_id: parent.map(|parent| parent.to_string()),
             failed_node_id: failed_node.map(|failed| failed.node.id.to_string()),
+            planned_stop: health.is_stopped_on_purpose(member).then_some(true),
             this: id == node.id(),
             applied,
             sessions: sessions_in(member.store),
@@ -133,4 +134,18 @@ pub async fn status(node: &Node, has_counts: bool) -> Option<Cluster> {
 fn outdated_replica(node: String, since: u64) -> OutdatedReplica {
     let since = (since > 0).then_some(since);
     OutdatedReplica { node, since }
+}
+
+#[cfg(test)]
+mod tests {
+    use dunlin_api::alarm_kind::AlarmKind;
+    use dunlin_node::ClusterProblemKind;
+
+    #[test]
+    fn each_problem_of_the_cluster_has_a_kind_of_alarm() {
+        for kind in ClusterProblemKind::ALL {
+            let alarm = AlarmKind::of_cluster_problem(kind.as_str());
+            assert!(alarm.is_some(), "{kind:?}");
+        }
+    }
 }

@@ -1,5 +1,7 @@
 //! Alarms of one node: problems with the times at which they began and ended.
 
+use std::collections::HashMap;
+
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of alarms that are kept for one node.
@@ -20,6 +22,9 @@ pub struct Alarm {
     pub cleared_at: Option<u64>,
     /// Time of the last check that confirmed or cleared the alarm.
     pub updated_at: u64,
+    /// Whether the problem is a node that was stopped on purpose. Each node judges this for its own alarms.
+    #[serde(skip)]
+    pub is_planned_stop: bool,
 }
 
 /// Active and cleared alarms of one node.
@@ -77,7 +82,7 @@ impl AlarmLog {
             }
         }
         let found_before = std::mem::take(&mut self.unconfirmed);
-        for problem in found.into_iter().take(MAX_ALARMS) {
+        for problem in first_of_each_kind(found) {
             if !found_before.iter().any(|it| it.has_same_problem(&problem)) {
                 self.unconfirmed.push(problem);
                 continue;
@@ -117,22 +122,42 @@ impl AlarmLog {
     }
 
     /// Removes alarms beyond the limit: the oldest cleared ones of the most frequent kind, so that a problem that keeps
-    /// returning doesn't displace the others.
+    /// returning doesn't displace the others. If all are active, removes the newest, so that the others keep their alerts.
     fn trim(&mut self) {
         while self.alarms.len() > MAX_ALARMS {
+            let mut counts = HashMap::<&str, usize>::new();
+            for alarm in &self.alarms {
+                *counts.entry(alarm.kind.as_str()).or_default() += 1;
+            }
             let rank = |&at: &usize| {
                 let alarm = &self.alarms[at];
-                let of_its_kind = self.alarms.iter().filter(|it| it.kind == alarm.kind);
-                (
-                    !alarm.is_active(),
-                    of_its_kind.count(),
-                    u64::MAX - alarm.raised_at,
-                )
+                let by_age = if alarm.is_active() {
+                    alarm.raised_at
+                } else {
+                    u64::MAX - alarm.raised_at
+                };
+                (!alarm.is_active(), counts[alarm.kind.as_str()], by_age)
             };
             let least_useful = (0..self.alarms.len()).max_by_key(rank);
             self.alarms.remove(least_useful.unwrap_or(0));
         }
     }
+}
+
+/// Returns up to [`MAX_ALARMS`] problems, taking turns between their kinds, so that a frequent kind leaves room for others.
+fn first_of_each_kind(problems: Vec<Alarm>) -> impl Iterator<Item = Alarm> {
+    let mut counts = HashMap::<String, usize>::new();
+    let mut numbered = Vec::new();
+    for problem in problems {
+        let count = counts.entry(problem.kind.clone()).or_default();
+        numbered.push((*count, problem));
+        *count += 1;
+    }
+    numbered.sort_by_key(|(number, _)| *number);
+    numbered
+        .into_iter()
+        .take(MAX_ALARMS)
+        .map(|(_, problem)| problem)
 }
 
 #[cfg(test)]
@@ -174,6 +199,23 @@ mod tests {
         let log = after_checks(&[&["a", "a"], &frequent[..]].concat());
         assert_eq!(log.alarms().len(), MAX_ALARMS);
         assert_eq!(log.alarms()[0].kind, "a");
+    }
+
+    #[test]
+    fn too_many_problems_of_one_kind_displace_neither_each_other_nor_another_kind() {
+        let problem = |kind: &str, number: usize| Alarm {
+            kind: kind.into(),
+            subject: number.to_string(),
+            ..Alarm::default()
+        };
+        let mut found = Vec::from_iter((0..3 * MAX_ALARMS).map(|number| problem("a", number)));
+        found.push(problem("b", 0));
+        let mut log = AlarmLog::default();
+        for now in 1..=4 {
+            log.update_from_current_problems(now, found.clone());
+        }
+        assert_eq!(times(&log), [(1, None); MAX_ALARMS]);
+        assert!(log.alarms().iter().any(|alarm| alarm.kind == "b"));
     }
 
     #[test]
