@@ -31,7 +31,7 @@ monitoring: # objects for the Prometheus operator and the Grafana sidecar
   rules: false
   dashboard: false
   labels: {}
-  disabledRules: [] # names of alerts to leave out
+  disabledRules: [] # names of alerts and kinds of alarms to leave out, such as DunlinRestarts or cluster_machine
 
 backup: # scheduled backups of the whole cluster; see operate/backup.md
   interval: "" # such as 1d; none if empty

@@ -129,10 +129,13 @@ jobs:
             sed -i "s|^  repository: dunlin$|  repository: $REGISTRY/dunlin|" helm/values.yaml
             grep -F "$REGISTRY/dunlin" helm/values.yaml
           fi
+          sed -i "s|runbook_url: \"|&$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/|" helm/files/alerts.yaml
+          grep -F "$GITHUB_REF_NAME/broker/docs/" helm/files/alerts.yaml
+          cp helm/files/alerts.yaml dist
           helm package helm --destination dist
           tar -czf "dist/dunlin-$version-manual.tar.gz" manual
           cd dist
-          sha256sum "./dunlin-$version.tgz" "./dunlin-$version-manual.tar.gz" ./dunlin-*-{macos,windows}-* >>SHA256SUMS
+          sha256sum ./alerts.yaml "./dunlin-$version.tgz" "./dunlin-$version-manual.tar.gz" ./dunlin-*-{macos,windows}-* >>SHA256SUMS
       - uses: actions/upload-artifact@v7
         with:
           name: chart

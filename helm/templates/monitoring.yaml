@@ -15,6 +15,7 @@ spec:
   podMetricsEndpoints:
     - port: admin
       path: /metrics
+      interval: 15s
       {{- if .Values.tls.admin }}
       scheme: https
       tlsConfig:
@@ -28,8 +29,12 @@ spec:
 {{- end }}
 {{- if .Values.monitoring.rules }}
 {{- $pods := printf "namespace=%q,pod=~%q" .Release.Namespace (printf "%s-[0-9]+" $name) }}
-{{- $rules := .Files.Get "files/alerts.yaml" | replace `(count(up{job="dunlin"}) or vector(1))` (toString .Values.replicas) }}
-{{- $rules = $rules | replace `job="dunlin"` $pods | replace "$labels.instance" "$labels.pod" | replace "by (instance," "by (pod," | fromYaml }}
+{{- $disabled := .Values.monitoring.disabledRules }}
+{{- $rules := .Files.Get "files/alerts.yaml" }}
+{{- with $disabled }}
+{{- $rules = $rules | replace `dunlin_alarm{job=` (printf "dunlin_alarm{kind!~%q,job=" (join "|" .)) }}
+{{- end }}
+{{- $rules = $rules | replace `job="dunlin"` $pods | replace "$labels.instance" "$labels.pod" | replace "on (instance)" "on (pod)" | fromYaml }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -41,11 +46,26 @@ spec:
   groups:
     {{- range $rules.groups }}
     - name: {{ .name }}
+      interval: {{ .interval }}
       rules:
         {{- range .rules }}
-        {{- if not (has .alert $.Values.monitoring.disabledRules) }}
+        {{- if not (has .alert $disabled) }}
         - {{- toYaml . | nindent 10 }}
         {{- end }}
+        {{- end }}
+        {{- if not (has "DunlinNodesMissing" $disabled) }}
+        {{- /* A pod that has never run is no target of Prometheus, and no member of the cluster. */}}
+        - alert: DunlinNodesMissing
+          expr: >-
+            count by (namespace, job) (up{ {{- $pods -}} }) < {{ $.Values.replicas }}
+            unless on () dunlin_alarm{kind=~"node_unreachable|majority_lost",{{ $pods }}}
+            and on () dunlin_uptime_seconds{ {{- $pods -}} }
+          for: 10m
+          labels: { severity: warning }
+          annotations:
+            summary: "Only {{ `{{ $value }}` }} of {{ $.Values.replicas }} pods are running"
+            description: "Run `kubectl get pods` to see the cause."
+            runbook_url: {{ (last .rules).annotations.runbook_url | quote }}
         {{- end }}
     {{- end }}
 {{- end }}

@@ -1,6 +1,7 @@
 """Tests of the alerts in the Helm chart with Prometheus."""
 
 import json
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -10,109 +11,149 @@ import yaml
 from chart import CHART, NAMESPACE, render, run
 
 PROMETHEUS = Path(sys.executable).parents[2] / "prometheus/usr/bin"
+RULES = CHART / "files/alerts.yaml"
+# Kinds of alarms with their severities. A test of the broker compares this page with its own table.
+KINDS = re.findall(r'^\| <a id="(\w+)"></a>`\1` \| (\w+)', (CHART.parent / "broker/docs/reference/alarms.md").read_text(), re.MULTILINE)
 
-# For each alert: a time series that triggers it, with one value per minute, and the pod in the alert's labels. `a+bxn`
-# means n more values after a, each increased by b.
-ALERTS = [
-    ("DunlinNodesMissing", 'up{pod="dunlin-2"}', "1 0x60", None),
-    ("DunlinDiskFull", 'dunlin_short_of_storage{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
-    ("DunlinDiskStalled", 'dunlin_disk_stalled{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
-    ("DunlinFilesDamaged", 'dunlin_scrub_damaged_files{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
-    ("DunlinDiskUnreliable", 'dunlin_scrub_repaired_files_total{pod="dunlin-1"}', "0+1x60", "dunlin-1"),
-    ("DunlinMemoryFull", 'dunlin_short_of_memory{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
-    ("DunlinMemoryShort", 'dunlin_memory_pressure{pod="dunlin-1"}', "2x60", "dunlin-1"),
-    ("DunlinMessagesDropped", 'dunlin_messages_dropped_queue_full_total{pod="dunlin-1"}', "0+3x60", "dunlin-1"),
-    ("DunlinMessagesRefused", 'dunlin_publishes_queue_full_total{pod="dunlin-1"}', "0+3x60", "dunlin-1"),
-    ("DunlinQueueSpaceLow", 'dunlin_backlog_bytes{pod="dunlin-1"}', "80x60", "dunlin-1"),
-    ("DunlinClientsRefused", 'dunlin_sessions_over_limit_total{pod="dunlin-1"}', "0+1x60", "dunlin-1"),
-    ("DunlinLoginsFail", 'dunlin_authentications_denied_total{pod="dunlin-1"}', "0+9x60", None),
-    ("DunlinDiskSlow", 'dunlin_disk_waits_total{pod="dunlin-1"}', "0+1x60", "dunlin-1"),
-    ("DunlinRestarts", 'dunlin_uptime_seconds{pod="dunlin-1"}', "60 0 60 0 60 0 60x54", "dunlin-1"),
-    ("DunlinVersionsDiffer", 'dunlin_build_info{pod="dunlin-1",version="2"}', "1x90", None),
-    ("DunlinDeliverySlow", 'dunlin_delivery_seconds_bucket{pod="dunlin-1",le="+Inf"}', "0+9x60", "dunlin-1"),
-    ("DunlinLimitNear", 'dunlin_limit_used_ratio{pod="dunlin-1",limit="sessions"}', "0.95x60", "dunlin-1"),
-    ("DunlinCertificateEnds", 'dunlin_certificate_expiry_timestamp_seconds{pod="dunlin-1"}', "86400x60", "dunlin-1"),
-    ("DunlinNoLeader", 'dunlin_cluster_has_leader{pod="dunlin-1"}', "1 0x60", "dunlin-1"),
-    ("DunlinMemberMissing", 'dunlin_cluster_members{pod="dunlin-1",state="down"}', "1x90", None),
-    ("DunlinSecondCopyMissing", 'dunlin_cluster_copies{pod="dunlin-1"}', "1x60", "dunlin-1"),
-    ("DunlinMessagesWaitForNode", 'dunlin_cluster_queue_age_seconds{pod="dunlin-1"}', "0+60x60", "dunlin-1"),
-    ("DunlinConfigurationRejected", 'dunlin_configuration_rejected{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
-    ("DunlinConfigurationFallback", 'dunlin_config_fallback{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
-    ("DunlinVotersLost", 'dunlin_cluster_troubles{pod="dunlin-1",kind="voters"}', "0 1x60", None),
-    ("DunlinSessionsUnavailable", 'dunlin_cluster_troubles{pod="dunlin-1",kind="sessions"}', "0 1x60", None),
-    ("DunlinNoMemoryForFailover", 'dunlin_cluster_troubles{pod="dunlin-1",kind="memory"}', "0 1x60", None),
-    ("DunlinReplicaOnSameMachine", 'dunlin_cluster_troubles{pod="dunlin-1",kind="machine"}', "0 1x60", None),
-    ("DunlinQueueFull", 'dunlin_queue_full{pod="dunlin-1",queue="jobs"}', "0 1x60", None),
-    ("DunlinQueueDeadLetters", 'dunlin_queue_dead_letters{pod="dunlin-1",queue="jobs"}', "0 2x60", None),
-    ("DunlinQueueWithoutWorkers", 'dunlin_queue_workers{pod="dunlin-1",queue="jobs"}', "3 0x60", None),
-    ("DunlinQueueBlocked", 'dunlin_queue_blocked{pod="dunlin-1",queue="jobs"}', "0 1x60", None),
-    ("DunlinStreamReadersLoseMessages", 'dunlin_stream_skipped_total{pod="dunlin-1",stream="log"}', "0+1x60", None),
-    ("DunlinBridgeFailing", 'dunlin_bridge_failing{pod="dunlin-1",bridge="app"}', "0 1x60", None),
-    ("DunlinBridgeLagging", 'dunlin_bridge_queue_age_seconds{pod="dunlin-1",bridge="app"}', "0+60x60", None),
-    ("DunlinBridgeLosesMessages", 'dunlin_bridge_skipped_total{pod="dunlin-1",bridge="app"}', "0+1x60", None),
-    ("DunlinPluginPaused", 'dunlin_plugin_breaker_open{pod="dunlin-1",plugin="auth"}', "1x38 0 1x20", None),
-    ("DunlinPluginFaults", 'dunlin_plugin_faults_total{pod="dunlin-1",plugin="auth"}', "0+1x60", None),
-    ("DunlinTenantStorageLow", 'dunlin_tenant_queued_bytes{pod="dunlin-1",tenant="acme"}', "35x60", None),
-    ("DunlinTenantRefused", 'dunlin_tenant_connections_refused_total{pod="dunlin-1",tenant="acme"}', "0+1x60", None),
-    ("DunlinScrubFailing", 'dunlin_alarms_active{pod="dunlin-1",kind="scrub_failing"}', "1x60", "dunlin-1"),
-    ("DunlinNodesDiffer", 'dunlin_cluster_troubles{pod="dunlin-1",kind="files"}', "0 1x60", None),
-    ("DunlinSettingsFailed", 'dunlin_alarms_active{pod="dunlin-1",kind="settings_failed"}', "1x60", "dunlin-1"),
-    ("DunlinAuditTrailFailing", 'dunlin_audit_write_failures_total{pod="dunlin-1"}', "0+1x60", "dunlin-1"),
-    ("DunlinBackupFailed", 'dunlin_backup_failures_total{pod="dunlin-1"}', "0 1x60", "dunlin-1"),
-    ("DunlinBackupOverdue", 'dunlin_backup_overdue_seconds{pod="dunlin-1"}', "6000+60x60", None),
-]
+# Series have one value per scrape, every 15 s. `a+bxn` means n more values after a, each increased by b.
+ALWAYS = "1x50"
+FROM_ONE_MINUTE = "_x4 1x46"
+UNTIL_ONE_MINUTE = "1x3 stale"
 
 
-def healthy():
-    """Returns the metrics of three healthy nodes."""
-    series = {f'up{{pod="dunlin-{number}"}}': "1x90" for number in range(3)}
-    series |= {f'dunlin_build_info{{pod="dunlin-{number}",version="1"}}': "1x90" for number in range(3)}
-    series |= {f'dunlin_uptime_seconds{{pod="dunlin-{number}"}}': "0+60x90" for number in range(3)}
-    series |= {f'dunlin_connections_opened_total{{pod="dunlin-{number}"}}': "0+1x90" for number in range(3)}
-    quiet = ["messages_dropped_queue_full", "messages_dropped_memory", "connections_over_limit", "sessions_over_limit"]
-    series |= {f'dunlin_{name}_total{{pod="dunlin-{number}"}}': "5x90" for name in quiet for number in range(3)}
-    series |= {f'dunlin_delivery_seconds_bucket{{pod="dunlin-1",le="{le}"}}': "0x90" for le in ("3.2768", "+Inf")}
-    series |= {'dunlin_backlog_bytes{pod="dunlin-1"}': "70x90", 'dunlin_backlog_limit_bytes{pod="dunlin-1"}': "100x90"}
-    # Workers process the old backlog of `jobs`. The queue `idle` has neither workers nor messages.
-    for queue, workers, age in [("jobs", 3, 3600), ("idle", 0, 0)]:
-        gauges = {"full": 0, "blocked": 0, "dead_letters": 0, "workers": workers, "oldest_message_age_seconds": age}
-        series |= {f'dunlin_queue_{name}{{pod="dunlin-1",queue="{queue}"}}': f"{it}x90" for name, it in gauges.items()}
-    series |= {'dunlin_stream_skipped_total{pod="dunlin-1",stream="log"}': "5x90"}
-    # An idle webhook is not connected. Every node has a copy of a tenant's retained messages.
-    series |= {f'dunlin_bridge_{name}{{pod="dunlin-1",bridge="app"}}': "0x90" for name in ("connected", "failing")}
-    for name, size in [("queued", 10), ("retained", 40), ("max_stored", 100)]:
-        series |= {f'dunlin_tenant_{name}_bytes{{pod="dunlin-{number}",tenant="acme"}}': f"{size}x90" for number in range(3)}
-    return series | {'dunlin_authentications_denied_total{pod="dunlin-0"}': "0+1x90"}
+class Site:
+    """Three nodes with the labels that Prometheus gives them, and the tests of their alerts."""
+
+    def __init__(self, shared, target):
+        self.shared = shared
+        self.target = target
+        self.tests = []
+
+    def series(self, number, name, **labels):
+        return name + selector(self.shared | {self.target: f"dunlin-{number}"} | labels)
+
+    def node(self, number, up=ALWAYS, uptime="0+15x50", info=ALWAYS):
+        return {
+            self.series(number, "up"): up,
+            self.series(number, "dunlin_uptime_seconds"): uptime,
+            self.series(number, "dunlin_node_info", node=f"node-{number}"): info,
+        }
+
+    def failed_node(self, number):
+        return self.node(number, up="1x3 0x46", uptime=UNTIL_ONE_MINUTE, info=UNTIL_ONE_MINUTE)
+
+    def alarm(self, number, kind, subject, values=FROM_ONE_MINUTE, **labels):
+        texts = {"severity": "critical", "summary": "Broken", "remedy": "Repair it."}
+        return {self.series(number, "dunlin_alarm", kind=kind, subject=subject, **texts | labels): values}
+
+    def add(self, series, **checks):
+        inputs = [{"series": name, "values": values} for name, values in series.items()]
+        self.tests.append({"interval": "15s", "input_series": inputs} | checks)
+
+    def expect(self, series, time, *alerts):
+        """Expects exactly these alerts to fire, each given by its name and its own labels."""
+        samples = [{"labels": selector({"alertname": name} | self.shared | labels), "value": 1} for name, labels in alerts]
+        firing = 'count without (alertstate, severity) (ALERTS{alertstate="firing"})'
+        self.add(series, promql_expr_test=[{"expr": firing, "eval_time": time, "exp_samples": samples}])
+
+    def check(self, rules):
+        with tempfile.TemporaryDirectory() as directory:
+            tests = {"rule_files": ["rules.yaml"], "evaluation_interval": "5s", "tests": self.tests}
+            Path(directory, "rules.yaml").write_text(yaml.safe_dump(rules))
+            Path(directory, "tests.yaml").write_text(yaml.safe_dump(tests))
+            run(PROMETHEUS / "promtool", "check", "rules", "rules.yaml", cwd=directory)
+            run(PROMETHEUS / "promtool", "test", "rules", "tests.yaml", cwd=directory)
 
 
-def case(series, minutes, expected):
-    """Creates a test for `promtool test rules` with the expected alerts."""
-    placed = [{"series": name.replace("{", f'{{namespace="{NAMESPACE}",'), "values": it} for name, it in series.items()]
-    raised = 'count by (alertname, pod) (ALERTS{alertstate="firing"})'
-    samples = [{"labels": "{" + ",".join(f'{k}="{v}"' for k, v in it.items() if v) + "}", "value": 1} for it in expected]
-    expression = {"expr": raised, "eval_time": f"{minutes}m", "exp_samples": samples}
-    return {"interval": "1m", "input_series": placed, "promql_expr_test": [expression]}
+def selector(labels):
+    return "{" + ",".join(f"{name}={json.dumps(value)}" for name, value in labels.items()) + "}"
+
+
+def alarm_alert(kind, subject):
+    return "DunlinAlarm", {"kind": kind, "subject": subject}
+
+
+def chart_rules(disabled=()):
+    return render({"monitoring": {"rules": True, "disabledRules": disabled}})["PrometheusRule", "dunlin"]["spec"]
+
+
+def names(rules):
+    return [rule["alert"] for group in rules["groups"] for rule in group["rules"]]
+
+
+def each_kind_has_an_alert(site):
+    assert len(KINDS) > 50, KINDS
+    series, expected = site.node(0), []
+    for kind, severity in KINDS:
+        series |= site.alarm(0, kind, "x", severity=severity)
+        labels = site.shared | {"kind": kind, "subject": "x", "severity": severity}
+        link = f"broker/docs/reference/alarms.md#{kind}"
+        annotations = {"summary": "Broken: x", "description": "Repair it.", "runbook_url": link}
+        expected.append({"exp_labels": labels, "exp_annotations": annotations})
+    site.add(series, alert_rule_test=[{"eval_time": "80s", "alertname": "DunlinAlarm", "exp_alerts": expected}])
+
+
+def one_alarm_gives_one_alert(site):
+    healthy = site.node(0) | site.node(1) | site.node(2)
+    site.expect(healthy, "12m")
+    # Several processes have the alarm, one of them with the text of another release.
+    everywhere = site.alarm(0, "a", "x") | site.alarm(1, "a", "x", remedy="Other") | site.alarm(0, "a", "x", failover_for="node-2")
+    site.expect(healthy | everywhere, "80s", alarm_alert("a", "x"))
+    # A single scrape has seen a consequence before its cause.
+    site.expect(healthy | site.alarm(0, "a", "x", "_x4 1 stale"), "75s")
+    # The alarm moves with a failover, and then ends.
+    moving = site.alarm(0, "a", "x", "1x7 stale") | site.alarm(1, "a", "x", "_x8 1x3 stale", failover_for="node-0")
+    site.expect(healthy | moving, "2m", alarm_alert("a", "x"))
+    site.expect(healthy | moving, "3m")
+
+
+def silent_nodes_give_one_alert(site):
+    one_failed = site.node(0) | site.node(1) | site.failed_node(2)
+    scrape_fails = "DunlinScrapeFails", {site.target: "dunlin-2"}
+    site.expect(one_failed, "6m")
+    site.expect(one_failed, "12m", scrape_fails)
+    for subject, others in [("node-2", []), ("node-7", [scrape_fails])]:
+        site.expect(one_failed | site.alarm(0, "node_unreachable", subject), "12m", alarm_alert("node_unreachable", subject), *others)
+    two_failed = one_failed | site.failed_node(1)
+    majority = "majority_lost", "node-1, node-2"
+    site.expect(two_failed | site.alarm(0, *majority), "12m", alarm_alert(*majority))
+    for time in ["100s", "12m"]:
+        site.expect(two_failed | site.failed_node(0), time, ("DunlinDown", {}))
+
+    starting = {site.series(2, "up"): ALWAYS}
+    site.expect(starting, "1m", ("DunlinDown", {}))
+    site.expect(site.node(0) | site.node(1) | starting, "12m", scrape_fails)
+
+
+def only_repeated_restarts_of_nodes_give_an_alert(site):
+    thrice = "60 0 60 0 60 0 60"
+    site.expect(site.node(0, uptime=thrice), "90s", ("DunlinRestarts", {site.target: "dunlin-0"}))
+    site.expect(site.node(0, uptime="60 0+15x9") | {site.series(0, "dunlin_uptime_seconds", failover_for="a"): thrice}, "90s")
 
 
 def alerts():
-    """Tests that each alert fires for its condition, and none for healthy nodes."""
-    rules = render({"monitoring.rules": True})["PrometheusRule", "dunlin"]["spec"]
-    names = [rule["alert"] for group in rules["groups"] for rule in group["rules"]]
-    assert names == [alert for alert, *_ in ALERTS], "each alert needs a test"
-    tests = [case(healthy(), 80, [])]
-    for alert, name, values, pod in ALERTS:
-        minutes = 70 if alert in ("DunlinVersionsDiffer", "DunlinMemberMissing") else 40
-        tests.append(case(healthy() | {name: values}, minutes, [{"alertname": alert, "pod": pod}]))
-    with tempfile.TemporaryDirectory() as directory:
-        (Path(directory) / "rules.yaml").write_text(yaml.safe_dump(rules))
-        wanted = {"rule_files": ["rules.yaml"], "evaluation_interval": "1m", "tests": tests}
-        (Path(directory) / "tests.yaml").write_text(yaml.safe_dump(wanted))
-        run(PROMETHEUS / "promtool", "check", "rules", "rules.yaml", cwd=directory)
-        run(PROMETHEUS / "promtool", "test", "rules", "tests.yaml", cwd=directory)
-        # Without Helm, the same file works with the labels that Prometheus adds by default.
-        plain = json.dumps(wanted | {"rule_files": [str(CHART / "files/alerts.yaml")], "tests": tests[:3]})
-        plain = plain.replace(f'namespace=\\"{NAMESPACE}', 'job=\\"dunlin').replace("pod=", "instance=")
-        (Path(directory) / "tests.yaml").write_text(plain.replace(", pod)", ", instance)"))
-        run(PROMETHEUS / "promtool", "test", "rules", "tests.yaml", cwd=directory)
-    without = render({"monitoring": {"rules": True, "disabledRules": names[:1]}})["PrometheusRule", "dunlin"]["spec"]
-    assert [rule["alert"] for rule in without["groups"][0]["rules"]] == names[1:]
+    """Tests the rules as a file, and as the chart renders them."""
+    plain = Site({"job": "dunlin"}, "instance")
+    pods = Site({"namespace": NAMESPACE, "job": f"{NAMESPACE}/dunlin"}, "pod")
+    for site in [plain, pods]:
+        each_kind_has_an_alert(site)
+        one_alarm_gives_one_alert(site)
+        silent_nodes_give_one_alert(site)
+        only_repeated_restarts_of_nodes_give_an_alert(site)
+    plain.expect({}, "1m", ("DunlinDown", {}))
+    plain.check(yaml.safe_load(RULES.read_text()))
+
+    two_pods = pods.node(0) | pods.node(1)
+    pods.expect(two_pods, "12m", ("DunlinNodesMissing", {}))
+    pods.expect(two_pods | pods.alarm(0, "node_unreachable", "node-2"), "12m", alarm_alert("node_unreachable", "node-2"))
+    rules = chart_rules()
+    pods.check(rules)
+    manual = (CHART.parent / "broker/docs/operate/monitoring.md").read_text()
+    assert names(rules) == re.findall(r"^\| `(Dunlin\w+)` \| ", manual, re.MULTILINE), "each alert needs a row in the manual"
+
+    fewer = chart_rules(["DunlinRestarts", "DunlinNodesMissing", "cluster_machine"])
+    assert names(fewer) == ["DunlinAlarm", "DunlinDown", "DunlinScrapeFails"]
+    site = Site(pods.shared, pods.target)
+    both = site.alarm(0, "cluster_machine", "x") | site.alarm(0, "disk_full", "x")
+    site.expect(site.node(0) | both, "80s", alarm_alert("disk_full", "x"))
+    site.check(fewer)
