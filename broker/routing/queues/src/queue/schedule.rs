@@ -37,6 +37,9 @@ pub(super) struct Schedule {
     pub settings: QueueSettings,
     pub jobs: Jobs,
     pub totals: Totals,
+    /// Deliveries in `totals` that never reached their consumer. The next ones take their place, because Prometheus
+    /// takes a counter that decreases for one that has restarted.
+    unsent_deliveries: u64,
     /// Results that the caller must carry out and remove.
     pub effects: PendingQueueActions,
     /// Consumers for which the last [`Schedule::assign`] had no more messages.
@@ -138,6 +141,7 @@ impl Schedule {
             settings,
             jobs: Jobs::default(),
             totals: Totals::default(),
+            unsent_deliveries: 0,
             effects: PendingQueueActions::default(),
             requesting: Vec::new(),
             consumers: BTreeMap::new(),
@@ -398,7 +402,11 @@ impl Schedule {
             number,
             deliveries: leased.attempts().saturating_add(1),
         });
-        self.totals.delivered += 1;
+        if self.unsent_deliveries > 0 {
+            self.unsent_deliveries -= 1;
+        } else {
+            self.totals.delivered += 1;
+        }
         self.last_served = id;
         LeaseAttempt::Leased
     }

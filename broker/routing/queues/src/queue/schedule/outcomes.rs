@@ -187,7 +187,7 @@ impl Schedule {
         if outcome == Outcome::TooLarge {
             self.oversized.insert(id, consumer);
         }
-        self.totals.delivered -= 1;
+        self.unsent_deliveries += 1;
         self.jobs.make_ready(id);
     }
 

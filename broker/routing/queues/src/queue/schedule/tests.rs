@@ -173,6 +173,18 @@ fn consumers_take_turns_within_their_windows() {
 }
 
 #[test]
+fn the_number_of_deliveries_never_decreases_and_counts_a_returned_message_once() {
+    let mut bench = Bench::new(5);
+    let consumer = bench.join(10);
+    bench.add_many(1);
+    bench.answer(consumer, Outcome::Returned);
+    assert_eq!(bench.schedule.totals.delivered, 1);
+    bench.step(SECOND);
+    assert_eq!(bench.delivered.len(), 2);
+    assert_eq!(bench.schedule.totals.delivered, 1);
+}
+
+#[test]
 fn the_retry_delay_doubles_up_to_its_limit() {
     let schedule = Bench::new(5).schedule;
     let seconds = [1, 2, 3, 7, u32::MAX].map(|failures| schedule.retry_delay(failures).as_secs());
