@@ -112,6 +112,7 @@ counters! {
     SessionsEnded "sessions_ended_total" "Sessions ended, by the client or by expiry."
     SessionsExpired "sessions_expired_total" "Sessions ended by expiry."
     SubscriptionsAdded "subscriptions_added_total" "Subscriptions created."
+    SubscriptionsLoaded "subscriptions_loaded_total" "Subscriptions that were read from data_dir, or came with a session from another node."
     SubscriptionsRemoved "subscriptions_removed_total" "Subscriptions removed."
     RelaysOpened "relays_opened_total" "Clients relayed to the node that has their session."
     RelaysClosed "relays_closed_total" "Relayed clients that disconnected."

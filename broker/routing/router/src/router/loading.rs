@@ -45,7 +45,7 @@ impl Router {
         let directory = &self.sessions.directory;
         directory.count_unloaded(usage.sessions);
         self.sessions.memory.add(usage.bytes);
-        counters.add(Counter::SubscriptionsAdded, usage.subscriptions as u64);
+        counters.add(Counter::SubscriptionsLoaded, usage.subscriptions as u64);
         for (name, sessions) in &usage.tenants {
             let account = self.tenants().account(name);
             account.sessions.add(*sessions);

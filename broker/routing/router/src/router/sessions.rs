@@ -93,7 +93,7 @@ impl Router {
         counters: &WorkerCounters,
     ) {
         let count = restored.subscriptions.len();
-        counters.add(Counter::SubscriptionsAdded, count as u64);
+        counters.add(Counter::SubscriptionsLoaded, count as u64);
         let worker = self.first_worker_of(restored.id);
         let is_counted = false;
         let sessions = &self.sessions;

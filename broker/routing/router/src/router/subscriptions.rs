@@ -97,7 +97,8 @@ impl Router {
     /// Returns the number of subscriptions. A shared subscription counts once per member.
     pub fn total_subscriptions(&self) -> u64 {
         let total = |counter| self.metrics.total(counter);
-        total(Counter::SubscriptionsAdded).wrapping_sub(total(Counter::SubscriptionsRemoved))
+        let all = total(Counter::SubscriptionsAdded) + total(Counter::SubscriptionsLoaded);
+        all.wrapping_sub(total(Counter::SubscriptionsRemoved))
     }
 
     /// Returns whether any shared subscription has members on this node.
