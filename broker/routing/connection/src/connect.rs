@@ -143,7 +143,10 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Esta
         mut admission,
         pre_authenticated,
     } = connection;
-    worker.counters.add(Counter::SocketsAccepted, 1);
+    // The relaying node has counted the socket.
+    if pre_authenticated.is_none() {
+        worker.counters.add(Counter::SocketsAccepted, 1);
+    }
     let limits = listener.limits.load_full();
     let deadline = Deadline::new(Instant::now() + limits.connect_timeout);
     let plain = Transport::plain();

@@ -114,7 +114,10 @@ impl ConnectingClient {
                         self.connect_packet.extend_from_slice(&self.input[..length]);
                     }
                     self.input.drain(..length);
-                    self.worker.counters.add(Counter::PacketsReceived, 1);
+                    // The relaying node has counted CONNECT and its bytes.
+                    if !self.is_relayed {
+                        self.worker.counters.add(Counter::PacketsReceived, 1);
+                    }
                     return outcome;
                 }
                 Ok(Decoded::Incomplete { .. }) => self.read().await?,
@@ -152,10 +155,12 @@ impl ConnectingClient {
                 "the client closed the connection before CONNECT",
             )),
             Ok(count) => {
-                let (counters, count) = (&self.worker.counters, count as u64);
-                counters.add(Counter::BytesReceived, count);
-                let traffic = counters.traffic(&self.listener.name);
-                traffic.received_bytes.add(count);
+                if !self.is_relayed {
+                    let (counters, count) = (&self.worker.counters, count as u64);
+                    counters.add(Counter::BytesReceived, count);
+                    let traffic = counters.traffic(&self.listener.name);
+                    traffic.received_bytes.add(count);
+                }
                 let checked = self.worker.check_memory(self.input.len());
                 checked.map_err(|failure| Refusal::without_connack(failure.reason, failure.message))
             }
