@@ -24,8 +24,8 @@
 //! the OpenAPI description follow from the declaration.
 //!
 //! The server starts before the broker has read its sessions and messages from the store. Until the broker is ready, it
-//! answers health checks, and serves the dashboard's files and the metrics of a node without a majority. Other requests
-//! get the status 503 and the reason.
+//! answers health checks, and serves the dashboard's files and the metrics of a node that waits for its cluster. Other
+//! requests get the status 503 and the reason.
 //!
 //! A thread of its own accepts connections and answers health checks. All other requests are handled on the main thread,
 //! and never on a worker thread. The number and lifetime of connections and the size of requests are limited.

@@ -9,6 +9,7 @@ mod broker;
 pub mod exposition;
 mod families;
 mod feeds;
+mod instances;
 mod limits;
 mod plugins;
 mod process;

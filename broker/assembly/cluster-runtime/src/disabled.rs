@@ -325,6 +325,8 @@ pub struct Member {
     pub name: String,
     /// Whether this is a process that serves the sessions of a failed node.
     pub is_failover_instance: bool,
+    /// Name of the failed node, if this is a failover instance that the local node runs.
+    pub runs_here_for: Option<String>,
 }
 
 impl Member {
@@ -361,6 +363,10 @@ impl Cluster {
     }
 
     pub async fn metrics(&self, _: &Router) -> Vec<MetricFamily> {
+        Vec::new()
+    }
+
+    pub async fn store_metrics(&self, _: &Router) -> Vec<MetricFamily> {
         Vec::new()
     }
 

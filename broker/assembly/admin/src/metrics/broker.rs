@@ -25,14 +25,20 @@ pub fn counters(admin: &Admin) -> Vec<MetricSample> {
 
 /// Returns all gauges.
 pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
+    [
+        node_gauges(admin),
+        process_gauges(admin),
+        session_gauges(admin),
+    ]
+    .concat()
+}
+
+/// Returns the gauges of the sockets, memory budget, disk and configuration of the node, and of data that every node has.
+pub fn node_gauges(admin: &Admin) -> Vec<MetricSample> {
     let Admin {
         router, admissions, ..
     } = admin;
-    let total = |counter| router.metrics().total(counter);
-    let opened = total(Counter::ConnectionsOpened);
-    let connected = opened.saturating_sub(total(Counter::ConnectionsClosed));
     let (retained, retained_bytes) = router.retained_count_and_bytes();
-    let queued = census::current(admin).queued();
     let uptime = router.now().monotonic.0 / 1000;
     let mut gauges = vec![
         MetricSample::new(
@@ -40,42 +46,11 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
             "Open sockets, including those that have not sent CONNECT yet.",
             admissions.connections().into(),
         ),
-        MetricSample::new("clients_connected", "Connected clients.", connected),
-        MetricSample::new(
-            "sessions",
-            "Sessions of connected and offline clients.",
-            Listing::of(router).sessions() as u64,
-        ),
-        MetricSample::new(
-            "subscriptions",
-            "Subscriptions. A shared one counts once per member.",
-            router.total_subscriptions(),
-        ),
         MetricSample::new("retained_messages", "Retained messages.", retained as u64),
         MetricSample::new(
             "retained_bytes",
             "Memory used by retained messages.",
             retained_bytes as u64,
-        ),
-        MetricSample::new(
-            "queued_messages",
-            "Messages in the queues of all sessions.",
-            queued.messages as u64,
-        ),
-        MetricSample::new(
-            "queued_bytes",
-            "Bytes in the queues of all sessions. A message counts once per queue.",
-            queued.bytes,
-        ),
-        MetricSample::new(
-            "queue_age_seconds",
-            "Age of the oldest message in any queue.",
-            queued.since.map_or(0, seconds_since),
-        ),
-        MetricSample::new(
-            "resident_memory_bytes",
-            "Resident memory size.",
-            resident_memory_bytes().unwrap_or(0),
         ),
         MetricSample::new(
             "short_of_memory",
@@ -110,8 +85,58 @@ pub fn gauges(admin: &Admin) -> Vec<MetricSample> {
         ),
         MetricSample::new("uptime_seconds", "Time since the broker started.", uptime),
     ];
-    gauges.extend(store::gauges(&admin.storage, admin.recovery_time));
+    gauges.extend(store::free_bytes(&admin.storage));
     gauges.extend(super::scrub::gauges(admin));
     gauges.extend(super::backups::gauges(admin));
     gauges
+}
+
+/// Returns the gauges of the clients, memory and files of this process.
+pub fn process_gauges(admin: &Admin) -> Vec<MetricSample> {
+    let total = |counter| admin.router.metrics().total(counter);
+    let opened = total(Counter::ConnectionsOpened);
+    let connected = opened.saturating_sub(total(Counter::ConnectionsClosed));
+    let mut gauges = vec![
+        MetricSample::new("clients_connected", "Connected clients.", connected),
+        MetricSample::new(
+            "resident_memory_bytes",
+            "Resident memory size.",
+            resident_memory_bytes().unwrap_or(0),
+        ),
+    ];
+    gauges.extend(store::gauges(&admin.storage, admin.recovery_time));
+    gauges
+}
+
+/// Returns the gauges of the sessions that this process has.
+pub fn session_gauges(admin: &Admin) -> Vec<MetricSample> {
+    let router = &admin.router;
+    let queued = census::current(admin).queued();
+    vec![
+        MetricSample::new(
+            "sessions",
+            "Sessions of connected and offline clients.",
+            Listing::of(router).sessions() as u64,
+        ),
+        MetricSample::new(
+            "subscriptions",
+            "Subscriptions. A shared one counts once per member.",
+            router.total_subscriptions(),
+        ),
+        MetricSample::new(
+            "queued_messages",
+            "Messages in the queues of all sessions.",
+            queued.messages as u64,
+        ),
+        MetricSample::new(
+            "queued_bytes",
+            "Bytes in the queues of all sessions. A message counts once per queue.",
+            queued.bytes,
+        ),
+        MetricSample::new(
+            "queue_age_seconds",
+            "Age of the oldest message in any queue.",
+            queued.since.map_or(0, seconds_since),
+        ),
+    ]
 }

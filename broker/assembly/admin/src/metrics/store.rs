@@ -60,11 +60,6 @@ pub fn gauges(storage: &Storage, recovery_time: Duration) -> Vec<MetricSample> {
             live_bytes,
         ),
         MetricSample::new(
-            "store_free_bytes",
-            "Free bytes on the disk of data_dir.",
-            disk.log().free_bytes().unwrap_or_default(),
-        ),
-        MetricSample::new(
             "store_segments",
             "Number of segment files in the store.",
             disk.segment_count(),
@@ -85,4 +80,11 @@ pub fn gauges(storage: &Storage, recovery_time: Duration) -> Vec<MetricSample> {
             value: recovery_time.as_secs_f64(),
         },
     ]
+}
+
+/// Returns the free space of the disk, which a node shares with its failover instances.
+pub fn free_bytes(storage: &Storage) -> Option<MetricSample> {
+    let free = storage.disk()?.log().free_bytes().unwrap_or_default();
+    let help = "Free bytes on the disk of data_dir.";
+    Some(MetricSample::new("store_free_bytes", help, free))
 }

@@ -10,7 +10,8 @@ use crate::tenant_state;
 /// Name, description and value of a metric. Quotas that aren't set have no value.
 type Definition = (&'static str, &'static str, fn(&Tenant) -> Option<u64>);
 
-const METRICS: &[Definition] = &[
+/// Usage that adds up over the nodes.
+const USAGE: &[Definition] = &[
     (
         "tenant_connections",
         "Connected clients, by tenant.",
@@ -35,26 +36,6 @@ const METRICS: &[Definition] = &[
         "tenant_buffered_bytes",
         "Size of the queues of clean sessions beyond 64 KiB each, by tenant.",
         |it| Some(it.buffered_bytes),
-    ),
-    (
-        "tenant_states",
-        "Retained states of clients, by tenant.",
-        |it| Some(it.states),
-    ),
-    (
-        "tenant_state_bytes",
-        "Size of the retained states of clients, by tenant.",
-        |it| Some(it.state_bytes),
-    ),
-    (
-        "tenant_retained_messages",
-        "Retained messages, by tenant.",
-        |it| Some(it.retained_messages),
-    ),
-    (
-        "tenant_retained_bytes",
-        "Size of the retained messages, by tenant.",
-        |it| Some(it.retained_bytes),
     ),
     (
         "tenant_messages_received_total",
@@ -91,6 +72,30 @@ const METRICS: &[Definition] = &[
         "Messages refused because of max_stored_bytes, by tenant.",
         |it| Some(it.refused_messages),
     ),
+];
+
+/// Values that are the same on every node.
+const SHARED: &[Definition] = &[
+    (
+        "tenant_states",
+        "Retained states of clients, by tenant.",
+        |it| Some(it.states),
+    ),
+    (
+        "tenant_state_bytes",
+        "Size of the retained states of clients, by tenant.",
+        |it| Some(it.state_bytes),
+    ),
+    (
+        "tenant_retained_messages",
+        "Retained messages, by tenant.",
+        |it| Some(it.retained_messages),
+    ),
+    (
+        "tenant_retained_bytes",
+        "Size of the retained messages, by tenant.",
+        |it| Some(it.retained_bytes),
+    ),
     (
         "tenant_max_connections",
         "Quota of a tenant for connections in the cluster.",
@@ -108,10 +113,20 @@ const METRICS: &[Definition] = &[
     ),
 ];
 
-pub fn families(admin: &Admin) -> Vec<MetricFamily> {
+/// Returns what each tenant uses in this process.
+pub fn usage(admin: &Admin) -> Vec<MetricFamily> {
+    families(admin, USAGE)
+}
+
+/// Returns the retained messages and quotas of each tenant.
+pub fn shared(admin: &Admin) -> Vec<MetricFamily> {
+    families(admin, SHARED)
+}
+
+fn families(admin: &Admin, definitions: &[Definition]) -> Vec<MetricFamily> {
     let tenants = tenant_state::all(admin);
     let mut families = Vec::new();
-    for (name, help, value) in METRICS {
+    for (name, help, value) in definitions {
         let values = tenants
             .iter()
             .filter_map(|tenant| Some(([("tenant", tenant.name.as_str())], value(tenant)? as f64)));

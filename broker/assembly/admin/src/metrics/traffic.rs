@@ -14,7 +14,7 @@ use crate::context::Admin;
 /// Returns the latencies of the broker, the traffic of its listeners, and the reasons of disconnects.
 pub fn families(admin: &Admin) -> Vec<MetricFamily> {
     let mut families = latency_families(admin);
-    families.extend(listeners(admin));
+    families.extend(listener_traffic(admin));
     families.push(disconnects(admin));
     families
 }
@@ -59,13 +59,8 @@ fn latency_families(admin: &Admin) -> Vec<MetricFamily> {
     families
 }
 
-fn listeners(admin: &Admin) -> Vec<MetricFamily> {
-    let listeners = admin.listeners.borrow();
+fn listener_traffic(admin: &Admin) -> Vec<MetricFamily> {
     let traffic = admin.router.metrics().traffic();
-    let connections = listeners.connection_counts();
-    let connections = connections
-        .iter()
-        .map(|(listener, count)| ([("listener", listener.as_str())], f64::from(*count)));
     let bytes = traffic.iter().flat_map(|(listener, total)| {
         let both = [("in", total.received_bytes), ("out", total.sent_bytes)];
         both.map(|(direction, bytes)| {
@@ -76,12 +71,7 @@ fn listeners(admin: &Admin) -> Vec<MetricFamily> {
     let refused = traffic
         .iter()
         .map(|(listener, total)| ([("listener", &**listener)], total.refused as f64));
-    let mut families = vec![
-        family(
-            "listener_connections",
-            "Connections of a listener, including those that have not sent CONNECT yet.",
-            connections,
-        ),
+    vec![
         family(
             "listener_bytes_total",
             "MQTT bytes received and sent by a listener.",
@@ -92,7 +82,20 @@ fn listeners(admin: &Admin) -> Vec<MetricFamily> {
             "Connections refused by a listener, for any reason.",
             refused,
         ),
-    ];
+    ]
+}
+
+/// Returns the open sockets and the certificates of the listeners.
+pub fn listeners(admin: &Admin) -> Vec<MetricFamily> {
+    let connections = admin.listeners.borrow().connection_counts();
+    let connections = connections
+        .iter()
+        .map(|(listener, count)| ([("listener", listener.as_str())], f64::from(*count)));
+    let mut families = vec![family(
+        "listener_connections",
+        "Connections of a listener, including those that have not sent CONNECT yet.",
+        connections,
+    )];
     // Several listeners may have the same name, if the operating system chose their ports. The earliest expiry is
     // reported for them.
     let mut expiries = BTreeMap::new();

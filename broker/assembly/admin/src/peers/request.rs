@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dunlin_api::parameter::NODE;
 use dunlin_api::{ApiRequest, ErrorCode};
 use dunlin_cluster_runtime::{Cluster, Member};
+use dunlin_config::AdminRole;
 use dunlin_text::percent::encode;
 use futures_util::future::join_all;
 use http_body_util::{BodyExt, Full, Limited};
@@ -74,14 +75,7 @@ impl NodeRequest {
     /// Creates a request that this node sends to other nodes for itself, with the role that the operation requires.
     pub fn from_this_node<R>(request: impl Into<ApiRequest<(), R>>) -> Self {
         let request = request.into();
-        let caller = Caller {
-            name: None,
-            token: None,
-            role: guard::admin_role(request.contract.role),
-            tenant: None,
-            address: None,
-            is_node: true,
-        };
+        let caller = this_node(guard::admin_role(request.contract.role));
         NodeRequest::on_behalf_of(&caller, request)
     }
 
@@ -204,6 +198,39 @@ impl NodeRequest {
             Method::GET | Method::HEAD => REPLY_TIMEOUT,
             _ => CHANGE_TIMEOUT,
         }
+    }
+}
+
+/// Fetches the metrics of a failover instance of this node, in Prometheus' text format. The caller must limit the time.
+///
+/// # Errors
+/// The instance has no link to this node, or is still starting.
+pub async fn fetch_metrics(cluster: &Cluster, instance: &Member) -> Result<String, BoxError> {
+    let request = NodeRequest {
+        caller: this_node(AdminRole::Metrics),
+        method: Method::GET,
+        target: "/metrics".into(),
+        body: Bytes::new(),
+    };
+    let response = request.send(cluster, instance).await?;
+    let status = response.status();
+    let text = String::from_utf8(Vec::from(read(response).await?))?;
+    if status.is_success() {
+        Ok(text)
+    } else {
+        Err(text.into())
+    }
+}
+
+/// Returns the caller of requests that this node sends for itself.
+fn this_node(role: AdminRole) -> Caller {
+    Caller {
+        name: None,
+        token: None,
+        role,
+        tenant: None,
+        address: None,
+        is_node: true,
     }
 }
 

@@ -32,6 +32,7 @@ use crate::api::dispatch;
 use crate::http::body::Body;
 use crate::http::client_stream;
 use crate::http::reply::{self, Reply};
+use crate::metrics::exposition;
 use crate::peers::identity;
 use crate::tenant_scope::shares::Slots;
 
@@ -191,6 +192,10 @@ pub async fn serve_node(stream: Box<dyn ByteStream>, caller: ApiCaller, startup:
     let caller = identity::caller(caller);
     let answer = service_fn(|request: Request<Incoming>| async {
         let reply = match (&caller, startup.admin()) {
+            // No API client can cause this request, because nodes only forward paths below `/api/v1/`.
+            (Ok(_), Ok(admin)) if request.uri().path() == "/metrics" => {
+                exposition::handle_for_parent(admin).await
+            }
             (Ok(caller), Ok(admin)) => {
                 dispatch::handle(admin.clone(), caller.clone(), request).await
             }

@@ -5,12 +5,10 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use dunlin_cluster_runtime::{
-    Cluster, CopierRequests, StartupWaitReason, WaitAnswer, WaitRequest, leader_metric,
-};
+use dunlin_cluster_runtime::{Cluster, CopierRequests, StartupWaitReason, WaitAnswer, WaitRequest};
 use dunlin_config::{AdminToken, Config};
 use dunlin_data_dir::storage::RestoreProgress;
-use dunlin_process::local_token;
+use dunlin_process::{local_token, node_identity};
 use dunlin_router::Router;
 use hyper::{HeaderMap, Method};
 use tokio::task::spawn_local;
@@ -33,6 +31,8 @@ use crate::{audit, exchange};
 pub struct Startup {
     /// Progress of reading the store.
     pub progress: Arc<RestoreProgress>,
+    /// Name of this node.
+    name: String,
     stage: RefCell<StartupStage>,
     /// Source of the cluster's metrics, once this process has joined the cluster.
     member: OnceCell<(Cluster, Arc<Router>)>,
@@ -73,6 +73,7 @@ impl Startup {
         }
         Startup {
             progress: Arc::default(),
+            name: node_identity::node_name(config),
             stage: RefCell::new(StartupStage::ReadingStore),
             member: OnceCell::new(),
             store_copier_requests: CopierRequests::default(),
@@ -161,24 +162,20 @@ impl Startup {
         )
     }
 
-    /// Returns the metrics of a starting node that waits for a majority of its cluster, if the request may read them.
-    /// Monitoring then sees a node without a leader. In all other stages of the startup, returns `None`, so that the
-    /// scrape fails and monitoring never mistakes the node for a healthy one.
+    /// Returns the metrics of a starting node that waits for its cluster, if the request may read them. In all other
+    /// stages of the startup, returns `None`, so that the scrape fails: no other node may know that this one is stuck.
     pub async fn metrics(&self, headers: &HeaderMap) -> Option<Reply> {
-        let lacks_majority =
-            matches!(&*self.stage.borrow(), StartupStage::Waiting(wait) if !wait.has_leader);
+        let has_leader = match &*self.stage.borrow() {
+            StartupStage::Waiting(wait) => wait.has_leader,
+            _ => return None,
+        };
         let may_read = self.has_open_metrics && guard::is_local(headers)
             || guard::check(&Method::GET, headers, &self.tokens).is_ok();
-        if !lacks_majority || !may_read {
+        if !may_read {
             return None;
         }
-        Some(exposition::metrics_reply_during_startup(
-            match self.member.get() {
-                Some((cluster, router)) => cluster.metrics(router).await,
-                // This process has no cluster metrics while a child process acts as the cluster member and restores the
-                // store. The check above has shown that there is no leader, so report only that.
-                None => vec![leader_metric(false)],
-            },
-        ))
+        let member = self.member.get();
+        let member = member.map(|(cluster, router)| (cluster, &**router));
+        Some(exposition::handle_during_startup(&self.name, member, has_leader).await)
     }
 }

@@ -8,6 +8,8 @@ pub struct Member {
     pub name: String,
     /// Whether this is a process that serves the sessions of a failed node.
     pub is_failover_instance: bool,
+    /// Name of the failed node, if this is a failover instance that the local node runs.
+    pub runs_here_for: Option<String>,
     pub(super) id: NodeId,
     /// Displayed name, if this is a failover instance.
     label: Option<String>,
@@ -37,11 +39,22 @@ pub async fn other_members(node: &Node) -> Vec<Member> {
     let others = others.map(|member| Member {
         name: member.name.clone(),
         is_failover_instance: view.state.failover_parent(member.id).is_some(),
+        runs_here_for: runs_here_for(&view.state, member.id, node.id()),
         id: member.id,
         label: label(&view.state, member.id),
         failover_instance: ready_failover_instance(&view.state, member.id),
     });
     others.collect()
+}
+
+/// Returns the name of the node whose store an instance of `parent` owns, or the ID of the store if that node was removed.
+fn runs_here_for(state: &ClusterState, instance: NodeId, parent: NodeId) -> Option<String> {
+    let store = state.member(instance).ok()?.store;
+    if state.failover_parent(instance)? != parent || state.store(store)?.owner != instance {
+        return None;
+    }
+    let failed = state.preferred_owner(store);
+    Some(failed.map_or_else(|| store.to_string(), |failed| failed.node.name.clone()))
 }
 
 fn label(state: &ClusterState, instance: NodeId) -> Option<String> {

@@ -355,10 +355,18 @@ impl Cluster {
         self.0.as_ref().map(|node| node.certificate_expiries().0)
     }
 
-    /// Returns the cluster metrics, or none if the broker belongs to no cluster.
+    /// Returns the metrics of this node's view of the cluster, or none if the broker belongs to no cluster.
     pub async fn metrics(&self, router: &Router) -> Vec<MetricFamily> {
         match &self.0 {
             Some(node) => metrics::families(node, router).await,
+            None => Vec::new(),
+        }
+    }
+
+    /// Returns the cluster metrics of the session store of this process, or none if the broker belongs to no cluster.
+    pub async fn store_metrics(&self, router: &Router) -> Vec<MetricFamily> {
+        match &self.0 {
+            Some(node) => metrics::store_families(node, router).await,
             None => Vec::new(),
         }
     }

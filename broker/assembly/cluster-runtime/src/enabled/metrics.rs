@@ -26,7 +26,7 @@ const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 const GAUGE: MetricType = MetricType::GAUGE;
 const COUNTER: MetricType = MetricType::COUNTER;
 
-/// Returns the cluster metrics. The label `node` is the name of another node, so it has few values.
+/// Returns the metrics of this node's view of the cluster. The label `node` is the name of another node, so it has few values.
 pub async fn families(node: &Node, router: &Router) -> Vec<MetricFamily> {
     let Some(view) = node.status_view().await else {
         return Vec::new();
@@ -49,11 +49,20 @@ pub async fn families(node: &Node, router: &Router) -> Vec<MetricFamily> {
         peers: &node.peers(),
     }));
     families.extend(route_metrics(&view, node.id(), router));
-    families.extend(node_queue_metrics(&view, node, router).await);
     families.extend(link_metrics(&view, node));
-    families.extend(session_move_metrics(node));
     families.extend(problem_metrics(&view, &node.problems().await));
     families.retain(|family| !family.get_metric().is_empty());
+    families
+}
+
+/// Returns the cluster metrics that belong to the session store of this process, and move with it in a failover.
+pub async fn store_families(node: &Node, router: &Router) -> Vec<MetricFamily> {
+    let Some(view) = node.status_view().await else {
+        return Vec::new();
+    };
+    let mut families = copy_metrics(&view, node.id());
+    families.extend(node_queue_metrics(&view, node, router).await);
+    families.extend(session_move_metrics(node));
     families
 }
 
@@ -239,15 +248,28 @@ fn metadata_log_metrics(health: ClusterHealth<'_>) -> Vec<MetricFamily> {
 }
 
 fn route_metrics(view: &ClusterView, own: NodeId, router: &Router) -> Vec<MetricFamily> {
-    let (ours, others): (Vec<_>, Vec<_>) = view
-        .state
-        .stores()
-        .partition(|(_, store)| store.owner == own);
-    let routes = others
-        .iter()
-        .map(|(_, store)| store.topic_filter_count() as u64);
+    let others = view.state.stores().filter(|(_, store)| store.owner != own);
+    let routes = others.map(|(_, store)| store.topic_filter_count() as u64);
     let total = |counter| router.metrics().total(counter);
     let relays = total(Counter::RelaysOpened).saturating_sub(total(Counter::RelaysClosed));
+    vec![
+        single_value_metric(
+            GAUGE,
+            "cluster_routes",
+            "Topic filters subscribed on other nodes, counted once for each node.",
+            routes.sum(),
+        ),
+        single_value_metric(
+            GAUGE,
+            "cluster_relays",
+            "Local clients whose sessions are on other nodes. Their traffic is relayed.",
+            relays,
+        ),
+    ]
+}
+
+fn copy_metrics(view: &ClusterView, own: NodeId) -> Vec<MetricFamily> {
+    let ours = Vec::from_iter(view.state.stores().filter(|(_, store)| store.owner == own));
     let others = view.state.members().filter(|member| member.node.id != own);
     let has_others = others
         .into_iter()
@@ -265,21 +287,9 @@ fn route_metrics(view: &ClusterView, own: NodeId, router: &Router) -> Vec<Metric
         ),
         single_value_metric(
             GAUGE,
-            "cluster_routes",
-            "Topic filters subscribed on other nodes, counted once for each node.",
-            routes.sum(),
-        ),
-        single_value_metric(
-            GAUGE,
             "cluster_homes",
             "Session stores that this node serves.",
             ours.len() as u64,
-        ),
-        single_value_metric(
-            GAUGE,
-            "cluster_relays",
-            "Local clients whose sessions are on other nodes. Their traffic is relayed.",
-            relays,
         ),
     ]
 }
