@@ -14,6 +14,7 @@ pub mod events;
 mod feeds;
 mod flood;
 pub mod history;
+mod instances;
 mod members;
 pub mod merge;
 mod problems;

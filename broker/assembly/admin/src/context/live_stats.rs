@@ -1,7 +1,7 @@
 //! Statistics of the last five minutes, sampled every second and shared by all dashboards.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -38,6 +38,8 @@ pub struct LiveStats {
     pub backups: RefCell<BackupSchedule>,
     /// Reason why this node can't take over the sessions of a failed one.
     pub takeover_obstacle: RefCell<Option<String>>,
+    /// Times since which failover instances of this node don't work, by their ID.
+    pub failing_instances: RefCell<BTreeMap<String, Instant>>,
     samples: RefCell<VecDeque<Sample>>,
     /// Current day (days since 1970, UTC), and the number of messages dropped before that day began.
     before_today: Cell<(u64, u64)>,
