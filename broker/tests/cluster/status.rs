@@ -229,6 +229,10 @@ fn a_survivor_reports_the_dead_leader_lost_voters_and_unavailable_sessions() {
     );
     assert_eq!(survivor.metric("cluster_members{state=\"unreachable\"}"), 2);
     assert_eq!(survivor.metric("cluster_has_leader"), 0);
+    // Without a lease, a node leaves out what a failover instance may report by now.
+    wait_for(survivor, "/metrics", |text| {
+        text.contains("\ndunlin_clients_connected ") && !text.contains("\ndunlin_sessions ")
+    });
     let said = cluster_command(survivor, &["status"]);
     assert!(
         said.contains(&format!("--with-sessions {owner} {replica}")),
