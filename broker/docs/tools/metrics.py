@@ -9,7 +9,8 @@ from .markdown import table
 from .pages import Chapter, Reference
 
 INTRODUCTION = """\
-Dunlin exports metrics for Prometheus at `/metrics` on `admin.address`. In a cluster, each node reports only its own metrics.
+Dunlin exports metrics for Prometheus at `/metrics` on `admin.address`. In a cluster, each node reports only its own metrics, and
+those of its [failover instances](../operate/monitoring.md#during-a-failover), which have the additional label `failover_for`.
 
 - Metric labels name listeners, nodes, bridges, plugins, queues, streams and tenants, but never users or topics. Only
   `dunlin_alarm` names clients and their addresses. The listener `$node` accepts the queued messages of other nodes.
@@ -49,7 +50,7 @@ GROUPS = {
         "Bridges and webhooks",
         "Connectors have these metrics and those of [plugins](#plugins), with their name in the labels `bridge` and `plugin`.",
     ),
-    "dunlin_tenant_": ("Tenants", "Add up the values of all nodes, except for retained messages and quotas, which every node has."),
+    "dunlin_tenant_": ("Tenants", "Add up the values of all nodes, except for retained messages, states and quotas, which every node has."),
     "dunlin_queue_": (
         "Queues and streams",
         "Only the node with the messages of a queue or stream has its metrics. They are absent while it moves to another node, and the counters restart there.",
@@ -57,17 +58,25 @@ GROUPS = {
     "dunlin_plugin_": ("Plugins", "`dunlin_plugin_value` appears when a plugin first sets one of its own metrics."),
     "dunlin_cluster_": ("In a cluster", "The label `node` is the name of another node."),
 }
+# Only a node with a failover instance has this metric. A test of the cluster compares its row with a real scrape.
+FAILOVER_SCRAPE = """\
+# HELP dunlin_failover_instance_up 1 if a failover instance of this node has answered the scrape within a second.
+# TYPE dunlin_failover_instance_up gauge
+dunlin_failover_instance_up{failover_for="node"} 1
+"""
 FAMILY = re.compile(r"^# HELP (\S+) (.*)\n# TYPE \1 (\w+)\n(.*)", re.MULTILINE)
 
 
 def reference(scrapes: list[str]) -> Reference:
     rows: dict[str, dict[str, list[str]]] = {prefix: {} for prefix in GROUPS}
-    for name, meaning, kind, sample in FAMILY.findall("".join(scrapes)):
+    for name, meaning, kind, sample in FAMILY.findall("".join([*scrapes, FAILOVER_SCRAPE])):
         labels = [label for label in re.findall(r'[{,](\w+)="', sample) if label != "le"]
         prefix = max((prefix for prefix in GROUPS if name.startswith(prefix)), key=len)
         # A metric about all plugins together exists without any plugin, too.
         if prefix == "dunlin_plugin_" and "plugin" not in labels:
             prefix = ""
+        if name.startswith("dunlin_failover_"):
+            prefix = "dunlin_cluster_"
         # `dunlin_queue_age_seconds` is about the queues of sessions.
         if "queue" in labels or "stream" in labels:
             prefix = "dunlin_queue_"
