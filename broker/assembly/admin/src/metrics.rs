@@ -11,6 +11,7 @@ mod families;
 mod feeds;
 mod instances;
 mod limits;
+mod logins;
 mod plugins;
 mod process;
 mod scrub;

@@ -12,6 +12,7 @@
 //! This crate doesn't export metrics; the server formats them for Prometheus.
 #![forbid(unsafe_code)]
 
+mod denials;
 mod histogram;
 mod incidents;
 mod traffic;
@@ -22,6 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
+pub use denials::{DenialReason, Denials};
 pub use histogram::{BUCKETS, Histogram, HistogramSnapshot, MAX_QUANTILE_MS};
 pub use incidents::{
     Incident, IncidentLog, IncidentRecord, MAX_RECENT_INCIDENTS, MAX_STREAK_GAP, Recipient, Source,
@@ -58,7 +60,7 @@ counters! {
     ConnectionsOpened "connections_opened_total" "Connections that got a successful CONNACK."
     ConnectionsClosed "connections_closed_total" "Connections that ended after a successful CONNACK."
     ConnectsRefused "connects_refused_total" "CONNECT packets refused, for any reason."
-    AuthenticationsDenied "authentications_denied_total" "CONNECT packets refused by authentication."
+    AuthenticationsDenied "authentications_denied_total" "CONNECT packets refused by authentication. The reason unavailable means that a plugin or its service has failed, and busy that password checks were overloaded."
     TakeOvers "take_overs_total" "Connections replaced by a newer one with the same client ID."
     ConnectionsOverLimit "connections_over_limit_total" "Sockets closed because limits.connections was reached."
     ConnectionsOverListenerLimit "connections_over_listener_limit_total" "Sockets closed because their listener's max_connections was reached."
@@ -143,6 +145,8 @@ pub struct WorkerCounters {
     counts: Vec<AtomicU64>,
     timings: [Histogram; TIMINGS],
     disconnects: Vec<SingleWriterCounter>,
+    // Locked when a login is refused and when metrics are read.
+    denials: Mutex<Denials>,
     /// Traffic counters of each listener, by listener name.
     // Locked when a connection is accepted or refused and when metrics are read, never per message.
     traffic: Mutex<BTreeMap<Arc<str>, Arc<ListenerTraffic>>>,
@@ -168,6 +172,7 @@ impl WorkerCounters {
                 .iter()
                 .map(|_| SingleWriterCounter::default())
                 .collect(),
+            denials: Mutex::default(),
             traffic: Mutex::default(),
             turn_us: AtomicU64::new(0),
             incidents,
@@ -217,6 +222,14 @@ impl WorkerCounters {
     /// Counts a closed connection by its reason. Only the worker thread that owns these counters may call this.
     pub fn record_disconnect(&self, reason: DisconnectReason) {
         self.disconnects[reason as usize].add(1);
+    }
+
+    /// Counts a refused login, also in [`Counter::AuthenticationsDenied`]. `plugin` is the plugin that has decided. Only
+    /// the worker thread that owns these counters may call this.
+    pub fn record_denial(&self, reason: DenialReason, plugin: Option<&str>) {
+        self.add(Counter::AuthenticationsDenied, 1);
+        let plugin = plugin.unwrap_or_default();
+        self.denials.lock().add(reason, plugin, 1);
     }
 
     /// Returns the traffic counters of a listener's connections on this worker.
@@ -272,6 +285,17 @@ impl Registry {
             .iter()
             .map(|counters| counters.disconnects[reason as usize].get());
         counts.sum()
+    }
+
+    /// Returns the refused logins, summed over all workers.
+    pub fn denials(&self) -> Denials {
+        let mut totals = Denials::default();
+        for counters in &*self.workers.lock() {
+            for (reason, plugin, count) in counters.denials.lock().iter() {
+                totals.add(reason, plugin, count);
+            }
+        }
+        totals
     }
 
     /// Returns the traffic of each listener by listener name, summed over all workers.
@@ -333,6 +357,27 @@ mod tests {
         assert_eq!(registry.traffic()[&name].sent_bytes, 8);
         second.record_disconnect(DisconnectReason::Closed);
         assert_eq!(registry.disconnects(DisconnectReason::Closed), 1);
+    }
+
+    #[test]
+    fn refused_logins_add_up_to_their_counter() {
+        let registry = Registry::default();
+        let first = registry.register_thread();
+        let second = registry.register_thread();
+        first.record_denial(DenialReason::Unavailable, Some("http"));
+        second.record_denial(DenialReason::Unavailable, Some("http"));
+        second.record_denial(DenialReason::Busy, None);
+        let mut denials = registry.denials();
+        denials.include("http");
+        denials.include("jwt");
+        assert_eq!(denials.iter().count(), 3 * DenialReason::ALL.len());
+        let counted: Vec<_> = denials.iter().filter(|&(_, _, count)| count > 0).collect();
+        let expected = [
+            (DenialReason::Busy, "", 1),
+            (DenialReason::Unavailable, "http", 2),
+        ];
+        assert_eq!(counted, expected);
+        assert_eq!(registry.total(Counter::AuthenticationsDenied), 3);
     }
 
     #[test]

@@ -173,9 +173,11 @@ impl State {
                 apply_grant(client, grant, turn);
                 client.mqtt.accept_reauthentication(&data, turn.out)
             }
-            AuthOutcome::Denied(denial, plugins) => {
-                let plugins = plugins.map(|text| format!("; {text}")).unwrap_or_default();
-                let message = format!("re-authentication failed: {denial}{plugins}");
+            AuthOutcome::Denied {
+                denial, details, ..
+            } => {
+                let details = details.map(|text| format!("; {text}")).unwrap_or_default();
+                let message = format!("re-authentication failed: {denial}{details}");
                 Err(Failure::new(ReasonCode::NotAuthorized, message))
             }
         }

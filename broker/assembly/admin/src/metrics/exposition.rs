@@ -20,8 +20,8 @@ use prometheus::proto::MetricFamily;
 use super::families::family;
 use super::instances::{self, Instance};
 use super::{
-    MetricSample, alarms, backlogs, bridges, broker, feeds, limits, plugins, process, tenants,
-    traffic,
+    MetricSample, alarms, backlogs, bridges, broker, feeds, limits, logins, plugins, process,
+    tenants, traffic,
 };
 use crate::context::Admin;
 use crate::feed_state;
@@ -77,7 +77,10 @@ async fn of_node(admin: &Admin) -> Vec<MetricFamily> {
 /// Returns the metrics of what this process does and uses.
 fn of_process(admin: &Admin) -> Vec<MetricFamily> {
     let plugins = admin.listeners.borrow().plugins().stats();
-    let mut families = unlabelled(broker::counters(admin));
+    let mut counters = broker::counters(admin);
+    counters.retain(|sample| sample.name != logins::COUNTER.name());
+    let mut families = unlabelled(counters);
+    families.push(logins::family(admin));
     families.extend(unlabelled(broker::process_gauges(admin)));
     families.extend(alarms::families(admin));
     families.extend(traffic::families(admin));

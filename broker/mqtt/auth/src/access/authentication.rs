@@ -18,8 +18,15 @@ const MAX_LOGGED_USERNAME_BYTES: usize = 64;
 pub enum AuthOutcome {
     /// The client is accepted.
     Granted(Grant),
-    /// The client is refused. The text has details for operators, such as "unknown user" or "refused by plugin jwt".
-    Denied(Denial, Option<String>),
+    /// The client is refused.
+    Denied {
+        /// Reason that the client may learn.
+        denial: Denial,
+        /// Details for operators, such as "unknown user" or "refused by plugin jwt".
+        details: Option<String>,
+        /// Name of the plugin that has refused the client or failed to check it.
+        plugin: Option<String>,
+    },
     /// The client must send more authentication data.
     Continue(AuthExchange),
 }
@@ -56,7 +63,12 @@ impl AccessPolicy {
                         Some(_) => "wrong password",
                         None => "no password",
                     };
-                    return AuthOutcome::Denied(Denial::BadCredentials, Some(cause.into()));
+                    let details = Some(cause.into());
+                    return AuthOutcome::denied_by(
+                        &**authenticator,
+                        Denial::BadCredentials,
+                        details,
+                    );
                 }
                 outcome => return AuthOutcome::from_authenticator(outcome, authenticator, request),
             }
@@ -73,7 +85,11 @@ impl AccessPolicy {
                     (true, None) => Some("unknown user".into()),
                     (false, names) => names.map(|names| format!("not accepted by {names}")),
                 };
-                AuthOutcome::Denied(denial, cause)
+                AuthOutcome::Denied {
+                    denial,
+                    details: cause,
+                    plugin: None,
+                }
             }
         }
     }
@@ -156,6 +172,7 @@ impl AuthOutcome {
                 .plugin_name()
                 .map(|name| format!("refused by plugin {name}"))
         };
+        let denied = |denial, details| Self::denied_by(&**authenticator, denial, details);
         match outcome {
             AuthenticatorOutcome::Granted(mut grant) => {
                 let is_password =
@@ -172,7 +189,7 @@ impl AuthOutcome {
             {
                 // The `Denial` is sent to the client. A plugin's error text may name internal servers, so only
                 // operators get it.
-                Self::Denied(
+                denied(
                     try_again_later(),
                     plugin().map(|it| format!("{it}: {cause}")),
                 )
@@ -180,9 +197,9 @@ impl AuthOutcome {
             AuthenticatorOutcome::Denied(Denial::BadToken(cause)) => {
                 let details =
                     plugin().map_or_else(|| cause.into(), |refusal| format!("{refusal}: {cause}"));
-                Self::Denied(Denial::BadCredentials, Some(details))
+                denied(Denial::BadCredentials, Some(details))
             }
-            AuthenticatorOutcome::Denied(denial) => Self::Denied(denial, plugin()),
+            AuthenticatorOutcome::Denied(denial) => denied(denial, plugin()),
             AuthenticatorOutcome::Continue { data, state } => Self::Continue(AuthExchange {
                 data,
                 state,
@@ -190,7 +207,7 @@ impl AuthOutcome {
             }),
             // An authenticator returned `Next` in the middle of an enhanced authentication, which no other
             // authenticator can continue.
-            AuthenticatorOutcome::Next => Self::Denied(Denial::BadMethod, plugin()),
+            AuthenticatorOutcome::Next => denied(Denial::BadMethod, plugin()),
             AuthenticatorOutcome::NextAfterFailure(failure) => {
                 Self::from_failure(failure, &**authenticator, Denial::BadMethod)
             }
@@ -214,7 +231,19 @@ impl AuthOutcome {
             Some(name) => format!("plugin {name} could not check the login: {cause}"),
             None => cause,
         };
-        Self::Denied(denial, Some(details))
+        Self::denied_by(authenticator, denial, Some(details))
+    }
+
+    fn denied_by(
+        authenticator: &dyn Authenticator,
+        denial: Denial,
+        details: Option<String>,
+    ) -> Self {
+        Self::Denied {
+            denial,
+            details,
+            plugin: authenticator.plugin_name().map(str::to_owned),
+        }
     }
 }
 
@@ -236,6 +265,10 @@ fn certificate_outcome(
             login: Login::Certificate,
             ..Grant::for_user(Some(name.to_owned()))
         }),
-        Err(cause) => AuthOutcome::Denied(Denial::BadCredentials, Some(cause)),
+        Err(cause) => AuthOutcome::Denied {
+            denial: Denial::BadCredentials,
+            details: Some(cause),
+            plugin: None,
+        },
     }
 }

@@ -126,7 +126,7 @@ fn local(request: ConnectRequest) -> ConnectRequest {
 async fn judge(access: &AccessPolicy, request: &ConnectRequest) -> Result<Option<String>, Denial> {
     match access.authenticate(request).await {
         AuthOutcome::Granted(grant) => Ok(grant.username),
-        AuthOutcome::Denied(denial, _) => Err(denial),
+        AuthOutcome::Denied { denial, .. } => Err(denial),
         AuthOutcome::Continue(_) => panic!("unexpected challenge"),
     }
 }
@@ -292,7 +292,7 @@ async fn exchange(response: &'static [u8]) -> Result<Option<String>, Denial> {
     drop(access);
     match exchange.resume(&request, response.into()).await {
         AuthOutcome::Granted(grant) => Ok(grant.username),
-        AuthOutcome::Denied(denial, _) => Err(denial),
+        AuthOutcome::Denied { denial, .. } => Err(denial),
         AuthOutcome::Continue(_) => panic!("unexpected second challenge"),
     }
 }

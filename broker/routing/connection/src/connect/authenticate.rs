@@ -10,7 +10,7 @@ use dunlin_auth::{
     EnhancedAuthentication, Grant, LoginStatus, PeerIdentity, Principal, PrincipalDetails, Recheck,
 };
 use dunlin_codec::{Connect, Packet, ReasonCode, Version};
-use dunlin_metrics::{Counter, Timing};
+use dunlin_metrics::{Counter, DenialReason, Timing};
 use dunlin_net::{ClientCertificate, ExpectedProtocol, Peer, detect_wrong_protocol};
 use dunlin_router::{EventDetails, NODE_CLIENT_ID_PREFIX};
 use dunlin_session::{Failure, Handshake, Negotiated};
@@ -272,8 +272,19 @@ impl ConnectingClient {
                     self.record_grant(access, &grant);
                     return Ok(grant);
                 }
-                AuthOutcome::Denied(denial, details) => {
-                    if let Some(delay) = self.record_denial(access, negotiated, request, &denial)? {
+                AuthOutcome::Denied {
+                    denial,
+                    details,
+                    plugin,
+                } => {
+                    let delay = self.record_denial(
+                        access,
+                        negotiated,
+                        request,
+                        &denial,
+                        plugin.as_deref(),
+                    )?;
+                    if let Some(delay) = delay {
                         sleep(delay).await;
                     }
                     return Err(Refusal {
@@ -316,11 +327,13 @@ impl ConnectingClient {
         negotiated: &Negotiated,
         request: &ConnectRequest,
         denial: &Denial,
+        plugin: Option<&str>,
     ) -> Result<Option<Duration>, Refusal> {
         let user = request.username.as_deref();
         // After a ban, wrong passwords must get the same answer as the right one.
         self.check_bans_before_login(access, negotiated, user)?;
-        self.worker.counters.add(Counter::AuthenticationsDenied, 1);
+        let reason = denial_reason(denial, plugin.is_some());
+        self.worker.counters.record_denial(reason, plugin);
         let mut delay = None;
         if matches!(denial, Denial::BadCredentials | Denial::Unverified)
             && let Some(from) = self.peer.address
@@ -373,7 +386,8 @@ impl ConnectingClient {
         if !self.listener.is_revoked(self.certificate_serial.as_deref()) {
             return Ok(());
         }
-        self.worker.counters.add(Counter::AuthenticationsDenied, 1);
+        let counters = &self.worker.counters;
+        counters.record_denial(DenialReason::NotAuthorized, None);
         let failure = Failure::new(ReasonCode::NotAuthorized, CERTIFICATE_REVOKED);
         Err(Refusal::new(negotiated, failure))
     }
@@ -539,6 +553,18 @@ fn random_client_id(prefix: &str) -> Result<String, Failure> {
         )
     })?;
     Ok(format!("{prefix}{number:016x}"))
+}
+
+/// Returns the reason under which the metrics count a denial.
+fn denial_reason(denial: &Denial, is_from_plugin: bool) -> DenialReason {
+    match denial {
+        Denial::BadCredentials | Denial::BadToken(_) => DenialReason::BadCredentials,
+        Denial::Unverified => DenialReason::Unverified,
+        Denial::BadMethod => DenialReason::BadMethod,
+        Denial::Unavailable(_) if is_from_plugin => DenialReason::Unavailable,
+        Denial::Unavailable(_) => DenialReason::Busy,
+        _ => DenialReason::NotAuthorized,
+    }
 }
 
 fn denial_failure(denial: &Denial) -> Failure {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dunlin_auth::{AccessPolicy, AuthOutcome, ConnectRequest};
 use dunlin_codec::ReasonCode;
-use dunlin_metrics::Timing;
+use dunlin_metrics::{DenialReason, Timing};
 use dunlin_session::{Failure, Negotiated};
 use tokio::time::{Instant, timeout};
 
@@ -56,5 +56,6 @@ pub(crate) async fn verify(
         }
         left = limit.saturating_sub(connect_at.elapsed());
     }
+    worker.counters.record_denial(DenialReason::Busy, None);
     Err(unavailable(TIMEOUT_MESSAGE))
 }

@@ -51,7 +51,7 @@ async fn log_in(policy: &AccessPolicy, user: &str, password: &str) -> Result<Log
     };
     match policy.authenticate(&request).await {
         AuthOutcome::Granted(grant) => Ok(grant.login),
-        AuthOutcome::Denied(_, cause) => Err(cause.unwrap_or_default()),
+        AuthOutcome::Denied { details, .. } => Err(details.unwrap_or_default()),
         AuthOutcome::Continue(_) => panic!("no enhanced authentication"),
     }
 }
