@@ -139,6 +139,7 @@ fn a_minority_disconnects_its_clients_and_recovers() {
         ..Connect::default()
     };
     assert_eq!(nodes[0].ask(&connect).1, ReasonCode::ServerUnavailable);
+    assert_eq!(nodes[0].metric("connects_unavailable_total"), 1);
     nodes[1].start_again();
     nodes[0].expect_status("/readyz", 200);
     // Retry, because the stopped third node may count as owner of this client ID until the other nodes notice that it

@@ -7,6 +7,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use dunlin_codec::ReasonCode;
+use dunlin_metrics::Counter;
 use tokio::time::{Instant, sleep_until};
 
 use crate::connect::connecting::{ConnectingClient, Refusal};
@@ -26,11 +27,16 @@ impl ConnectingClient {
         connect_at: Instant,
         work: impl Future<Output = T>,
     ) -> Result<T, Refusal> {
-        tokio::select! {
+        let refusal = tokio::select! {
             biased;
-            refusal = self.wait_until_closed(connect_at) => Err(refusal),
-            done = work => Ok(done),
+            refusal = self.wait_until_closed(connect_at) => refusal,
+            done = work => return Ok(done),
+        };
+        // Many clients give up before the broker refuses them, which would hide an outage from the metrics.
+        if connect_at.elapsed() >= PIPELINING_TIMEOUT {
+            self.worker.counters.add(Counter::ConnectsUnavailable, 1);
         }
+        Err(refusal)
     }
 
     /// Runs `authentication`, unless it takes long and the client has closed its connection. A client that has sent

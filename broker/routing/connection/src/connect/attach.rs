@@ -164,7 +164,10 @@ impl ConnectingClient {
     pub(super) fn count_attach_error(&self, error: &AttachError) -> Failure {
         let counters = &self.worker.counters;
         match error {
-            AttachError::TooManySessions => counters.add(Counter::SessionsOverLimit, 1),
+            AttachError::Busy => counters.add(Counter::ConnectsUnavailable, 1),
+            AttachError::TooManySessions | AttachError::SessionBytesExceeded => {
+                counters.add(Counter::SessionsOverLimit, 1);
+            }
             AttachError::ShortOfMemory => counters.add(Counter::ConnectionsShortOfMemory, 1),
             AttachError::OtherUser => counters.add(Counter::ConnectsToForeignSessions, 1),
             _ => {}

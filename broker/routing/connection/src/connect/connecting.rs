@@ -185,6 +185,9 @@ impl ConnectingClient {
         let failure = &refusal.failure;
         let counters = &self.worker.counters;
         counters.add(Counter::ConnectsRefused, 1);
+        if failure.reason == ReasonCode::ServerUnavailable {
+            counters.add(Counter::ConnectsUnavailable, 1);
+        }
         counters.traffic(&self.listener.name).refused.add(1);
         if let Some(limit) = limit_counter(failure.reason) {
             counters.add(limit, 1);
