@@ -17,6 +17,7 @@ pub mod history;
 mod instances;
 mod members;
 pub mod merge;
+mod plugins;
 mod problems;
 mod refusals;
 pub mod sampling;

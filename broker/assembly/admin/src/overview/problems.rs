@@ -8,21 +8,21 @@ use std::time::{Duration, Instant, SystemTime};
 
 use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
-use dunlin_plugin_loader::plugins::PluginStats;
 use dunlin_router::admission::Verdict;
 use dunlin_router::{
     BRIDGE_CLIENT_ID_PREFIX, MemoryPressure, Router, Session, remedy_for_full_queue,
 };
 use dunlin_text::display::{capitalize, format_bytes, format_thousands};
 
-use super::{backlogs, bridges, capacity, census, cluster, counters, feeds, flood, refusals};
+use super::{
+    backlogs, bridges, capacity, census, cluster, counters, feeds, flood, plugins, refusals,
+};
 use crate::bridge_state;
 use crate::context::Admin;
-use crate::plugin_state::is_paused_only_for_some_users;
 use crate::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState};
 use crate::verdicts;
 
-/// Maximum number of nearly full queues, or tenants of a failing plugin, that are named. The others are only counted.
+/// Maximum number of nearly full queues that are named. The others are only counted.
 const MAX_NAMES_LISTED_IN_PROBLEMS: usize = 3;
 /// A certificate is reported as a problem if it expires within this time.
 const MIN_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(30 * DAY);
@@ -68,7 +68,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let of_bridges = busy.iter().flat_map(bridges::find);
     problems.extend(of_bridges.filter(|problem| seen.insert(problem.title.clone())));
     problems.extend(feeds::current(admin).await);
-    problems.extend(failing_plugin_problems(admin));
+    problems.extend(plugins::find(admin));
     let incidents = admin.router.metrics().incidents().recent(0);
     let is_partial = admin.cluster.has_live_peers();
     problems.extend(refusals::takeover_and_login_problems(
@@ -216,65 +216,6 @@ fn expiring_certificate(listener: &str, file: &Path, left: Option<Duration>) -> 
     ))
 }
 
-/// Finds plugins that fail.
-fn failing_plugin_problems(admin: &Admin) -> Vec<Problem> {
-    let plugins = admin.listeners.borrow().plugins().stats();
-    let active = plugins.into_iter().filter(|plugin| !plugin.is_shadow);
-    active.filter_map(failing_plugin).collect()
-}
-
-/// Reports a plugin that is paused, or that cannot fetch a key set.
-fn failing_plugin(plugin: PluginStats) -> Option<Problem> {
-    let mut scope = paused_tenants_suffix(&plugin.paused_tenants, plugin.is_paused_outside_tenants);
-    let text = if plugin.breaker == "closed" {
-        format!(
-            "Cannot fetch {}. Only keys that were fetched earlier verify tokens. The broker keeps trying.",
-            plugin.key_set_failure?
-        )
-    } else if is_paused_only_for_some_users(&plugin) {
-        scope.push_str(" for some users");
-        "The plugin failed repeatedly for clients with the same address and user name, if any, and is paused for them. \
-         It still serves other clients. See the log for the errors. A changed file is loaded immediately."
-            .to_owned()
-    } else {
-        "The plugin failed repeatedly and is paused. Requests that need it are refused until then, and it \
-         derives no messages. See the log for the errors. A changed file is loaded immediately."
-            .to_owned()
-    };
-    let title = format!("Plugin \"{}\" is failing{scope}", plugin.name);
-    Some(Problem::new(
-        AlarmKind::PluginFailing,
-        &plugin.name,
-        title,
-        text,
-        &["bridges"],
-    ))
-}
-
-/// Returns a suffix such as " for tenants a, b" for the problem title "Plugin … is failing". Returns an empty string if
-/// the plugin is not paused for any tenant.
-fn paused_tenants_suffix(tenants: &[String], is_paused_outside_tenants: bool) -> String {
-    let mut scope = match tenants {
-        [] => return String::new(),
-        [tenant] => format!(" for tenant {tenant}"),
-        _ if tenants.len() <= MAX_NAMES_LISTED_IN_PROBLEMS => {
-            format!(" for tenants {}", tenants.join(", "))
-        }
-        _ => {
-            let (named, others) = tenants.split_at(MAX_NAMES_LISTED_IN_PROBLEMS);
-            format!(
-                " for tenants {} and {} more",
-                named.join(", "),
-                others.len()
-            )
-        }
-    };
-    if is_paused_outside_tenants {
-        scope.push_str(", and outside the tenants");
-    }
-    scope
-}
-
 /// Describes a queue that is full or nearly full.
 fn full_queue(session: &Session, queue: &ClientQueueState) -> Problem {
     let why = if session.is_connected() {
@@ -360,43 +301,6 @@ fn queues(sessions: &[Arc<Session>], router: &Router) -> Vec<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_failing_plugin_names_its_tenants() {
-        let tenants = ["a", "b", "c", "d", "e"].map(String::from);
-        assert_eq!(paused_tenants_suffix(&[], true), "");
-        assert_eq!(paused_tenants_suffix(&tenants[..1], false), " for tenant a");
-        assert_eq!(
-            paused_tenants_suffix(&tenants[..2], false),
-            " for tenants a, b"
-        );
-        assert_eq!(
-            paused_tenants_suffix(&tenants, true),
-            " for tenants a, b, c and 2 more, and outside the tenants"
-        );
-    }
-
-    #[test]
-    fn a_pause_for_some_users_is_not_reported_as_a_pause_for_all() {
-        let problem = |tenants: &[&str], is_paused_outside_tenants| {
-            let plugin = PluginStats {
-                name: "p".into(),
-                breaker: "open",
-                paused_tenants: tenants.iter().map(ToString::to_string).collect(),
-                is_paused_outside_tenants,
-                ..PluginStats::default()
-            };
-            failing_plugin(plugin).expect("a problem")
-        };
-        let users = problem(&[], false);
-        assert_eq!(users.title, "Plugin \"p\" is failing for some users");
-        assert!(users.text.contains("still serves other clients"));
-        assert_eq!(problem(&[], true).title, "Plugin \"p\" is failing");
-        assert_eq!(
-            problem(&["a"], false).title,
-            "Plugin \"p\" is failing for tenant a"
-        );
-    }
 
     #[test]
     fn certificates_are_reported_in_their_last_thirty_days() {
