@@ -8,6 +8,7 @@ mod emqx_logins;
 mod gateways;
 mod hostile;
 mod languages;
+mod login_outages;
 mod outbound_proxy;
 mod outdated_cases;
 mod presence;

@@ -37,6 +37,12 @@ impl FaultKind {
     /// All kinds of faults.
     pub const ALL: &'static [Self] = Self::VARIANTS;
 
+    /// Returns whether clients can cause such faults with the timing or size of their requests. Those don't count for the
+    /// circuit breakers.
+    pub(crate) fn is_caused_by_load(self) -> bool {
+        matches!(self, Self::Busy | Self::Oversized)
+    }
+
     /// Returns the value of the `kind` label in metrics.
     pub fn as_str(self) -> &'static str {
         self.into()

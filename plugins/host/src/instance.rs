@@ -14,7 +14,7 @@ pub(crate) mod network;
 mod output;
 pub(crate) mod pool;
 pub(crate) mod recorded_network;
-mod service_failure;
+pub(crate) mod service_failure;
 pub(crate) mod sparkplug_payloads;
 pub(crate) mod state;
 pub(crate) mod ticker;

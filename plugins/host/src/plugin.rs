@@ -12,7 +12,9 @@ mod client_breakers;
 pub(crate) mod connector;
 pub(crate) mod connector_convert;
 pub(crate) mod connector_instance;
+mod fault_streaks;
 pub(crate) mod filter;
+mod outages;
 pub(crate) mod plugin_core;
 mod tenant_breakers;
 

@@ -14,6 +14,7 @@ use crate::instance::{
     memory::MemoryLimiter,
     network::Network,
     output::Output,
+    service_failure::Contact,
     sparkplug_payloads::SparkplugPayloads,
 };
 
@@ -40,6 +41,8 @@ pub(crate) struct InstanceState {
     pub(crate) token_refusal: Option<TokenError>,
     /// Reason why the last HTTP request of an auth plugin was not judged. `None` if it was.
     pub(crate) service_failure: Option<ServiceFailure>,
+    /// Whether an auth plugin has reached its service in the running call.
+    pub(crate) contact: Contact,
     pub(crate) handles: Handles,
     pub(crate) output: Output,
 }
@@ -58,6 +61,7 @@ impl InstanceState {
             certificate: None,
             token_refusal: None,
             service_failure: None,
+            contact: Contact::Unused,
             handles: Handles::new(),
             output: Output::default(),
         }

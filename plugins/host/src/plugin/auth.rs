@@ -1,10 +1,15 @@
 //! Auth plugins, which authenticate clients.
 
-use std::{any::Any, sync::Arc, time::Instant};
+use std::{
+    any::Any,
+    hash::{BuildHasher, RandomState},
+    sync::Arc,
+    time::Instant,
+};
 
 use bytes::Bytes;
 use dunlin_auth::{
-    Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial, Recheck,
+    Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial, Recheck, ServiceFailure,
 };
 use dunlin_plugin_services::{Cancellation, TokenError};
 use tokio::{
@@ -18,11 +23,13 @@ use crate::{
     bindings::exports::dunlin::plugin::auth,
     fault::{Fault, FaultKind},
     instance::network::NetworkGrants,
+    instance::service_failure::Contact,
     instance::state::InstanceState,
     instance::world,
     plugin::auth_convert::{CheckedOutcome, RequestView, check_outcome},
     plugin::breakers::Caller,
     plugin::client_breakers::Login,
+    plugin::outages::{Applicant, Evidence},
     plugin::plugin_core::{GuestError, PluginCore, PluginError, TimeLimit},
 };
 
@@ -48,6 +55,8 @@ pub struct AuthPlugin {
     recheck_permits: Semaphore,
     /// Network destinations that the plugin may connect to. `None` if it doesn't import `tcp`.
     network: Option<Arc<NetworkGrants>>,
+    /// Hashes the credentials that the detection of outages remembers.
+    hasher: RandomState,
 }
 
 world!(AuthWorld, Auth, auth);
@@ -72,6 +81,7 @@ impl AuthPlugin {
             recheck_permits: Semaphore::new(core.limits.instances.div_ceil(4)),
             core: Arc::new(core),
             network: network.map(Arc::new),
+            hasher: RandomState::new(),
         }
     }
 
@@ -131,6 +141,7 @@ impl AuthPlugin {
         // deadline when many clients connect at once, and open the circuit breaker.
         let until = Instant::now() + deadline;
         let (core, network) = (Arc::clone(&self.core), self.network.clone());
+        let applicant = self.applicant(&request);
         let call = spawn_blocking(move || {
             let answer = if Instant::now() < until {
                 // The call counts for no tenant's circuit breaker, because an unauthenticated
@@ -146,6 +157,11 @@ impl AuthPlugin {
                     if let CheckedOutcome::Granted(grant) = &mut outcome {
                         Recheck::add_plugin_name_to_recheck_attribute(grant, &core.context.name)
                             .map_err(|error| GuestError::InvalidAnswer(error.to_string()))?;
+                    }
+                    // Recorded on this thread, because a client may give up while the service hangs.
+                    let has_service = network.is_some() || core.context.http.is_some();
+                    if let Some(evidence) = evidence(&outcome, &store.data().contact, has_service) {
+                        core.record_login(applicant, evidence);
                     }
                     Ok(outcome)
                 });
@@ -165,6 +181,15 @@ impl AuthPlugin {
                 FaultKind::Deadline,
                 "an import took longer than limits.deadline",
             ))),
+        }
+    }
+
+    fn applicant(&self, request: &ConnectRequest) -> Applicant {
+        let address = request.peer.address.map(|address| address.ip());
+        let credentials = (&request.username, &request.password, address);
+        Applicant {
+            id: self.hasher.hash_one(&request.client_id),
+            credentials: self.hasher.hash_one(credentials),
         }
     }
 }
@@ -239,6 +264,7 @@ fn ask_with_cause(
 ) -> Result<CheckedOutcome, GuestError> {
     store.data_mut().token_refusal = None;
     store.data_mut().service_failure = None;
+    store.data_mut().contact = Contact::Unused;
     let outcome = ask_guest(store, guest, request, reply)?;
     Ok(match (outcome, &store.data().token_refusal) {
         (CheckedOutcome::Denied(Denial::BadCredentials), Some(cause)) => {
@@ -249,6 +275,31 @@ fn ask_with_cause(
         }
         (outcome, _) => outcome,
     })
+}
+
+/// Returns what the outcome of a call shows about the availability of the plugin, if anything. `has_service` tells
+/// whether the plugin may use the network.
+fn evidence(outcome: &CheckedOutcome, contact: &Contact, has_service: bool) -> Option<Evidence> {
+    let failure = match outcome {
+        CheckedOutcome::Denied(Denial::Unavailable(cause)) => Some(&**cause),
+        CheckedOutcome::Next(Some(ServiceFailure::Outage(cause))) => Some(cause.as_str()),
+        _ => None,
+    };
+    match (failure, contact) {
+        (Some(cause), Contact::Failed(error)) if !cause.contains(error.as_str()) => {
+            Some(Evidence::Unreachable(format!("{cause} ({error})")))
+        }
+        (Some(cause), Contact::Failed(_)) => Some(Evidence::Unreachable(cause.into())),
+        (Some(cause), _) => Some(Evidence::Failed(cause.into())),
+        // The plugin has decided without its service, for example with an old answer.
+        (None, Contact::Failed(_)) => None,
+        (None, Contact::Made) => Some(Evidence::Answered),
+        // A cached answer says nothing about the service, and `next` may mean that the login is for another plugin.
+        (None, Contact::Unused) => {
+            let has_judged = !has_service && !matches!(outcome, CheckedOutcome::Next(_));
+            has_judged.then_some(Evidence::Answered)
+        }
+    }
 }
 
 /// Returns the cause of a refusal for operators. It contains no part of the token.

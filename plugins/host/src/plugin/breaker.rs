@@ -22,7 +22,7 @@ use std::{
 use parking_lot::Mutex;
 
 /// Number of consecutive failed calls that open the circuit breaker.
-const MAX_CONSECUTIVE_FAULTS: u32 = 5;
+pub(crate) const MAX_CONSECUTIVE_FAULTS: u32 = 5;
 
 /// Number of failed calls, among the last 64, that open the circuit breaker.
 const MAX_RECENT_FAULTS: u32 = 32;

@@ -129,7 +129,7 @@ impl Breakers {
         log_limit: &RateLimiter,
         now: Instant,
     ) {
-        if matches!(kind, FaultKind::Busy | FaultKind::Oversized) {
+        if kind.is_caused_by_load() {
             return;
         }
         let plugin = &*self.plugin;

@@ -7,6 +7,7 @@ use std::{
 
 use dunlin_metrics::HistogramSnapshot;
 use dunlin_plugin_services::{Cancellation, MetricValue, RateLimiter, Response};
+use parking_lot::Mutex;
 use tracing::warn;
 use wasmtime::Store;
 
@@ -19,6 +20,8 @@ use crate::{
         ticker::Ticker,
     },
     plugin::breakers::{Breakers, Caller, logged_id},
+    plugin::fault_streaks::FaultStreaks,
+    plugin::outages::{Applicant, Evidence, Outages},
 };
 
 /// Loaded plugin, with everything that plugins of all classes have in common. `W` is its WIT world.
@@ -33,6 +36,9 @@ pub(crate) struct PluginCore<W: World> {
     pool: Pool<W>,
     breakers: Breakers,
     faults: FaultCounts,
+    fault_streaks: FaultStreaks,
+    /// Availability for logins. Only auth plugins have outages.
+    outages: Mutex<Outages>,
     fault_log: RateLimiter,
 }
 
@@ -70,6 +76,10 @@ pub struct PluginStatus {
     pub is_paused_outside_tenants: bool,
     /// Reason why one of the plugin's key sets could not be fetched the last time.
     pub key_set_failure: Option<String>,
+    /// Latest fault, if the plugin keeps failing. Unlike the state of the breakers, it lasts between two pauses.
+    pub recurring_fault: Option<String>,
+    /// Cause of the latest failure, if an auth plugin or its service is unavailable for most logins. Faults don't count.
+    pub login_outage: Option<String>,
     /// Number of calls that reached an instance of the plugin.
     pub calls: u64,
     /// Number of faults of each kind, including kinds that haven't occurred.
@@ -180,6 +190,8 @@ impl<W: World> PluginCore<W> {
             factory,
             config,
             faults: FaultCounts::default(),
+            fault_streaks: FaultStreaks::default(),
+            outages: Mutex::default(),
             fault_log: RateLimiter::default(),
         })
     }
@@ -202,15 +214,19 @@ impl<W: World> PluginCore<W> {
         let (answer, cpu_time) = self.call_instance(caller.client_id, called_at, time, ask);
         let answer = answer.map_err(|fault| time.mark_oversized_if_request_was_large(fault));
         match &answer {
-            Ok(_) => self.breakers.record_success(admissions),
+            Ok(_) => {
+                self.breakers.record_success(admissions);
+                self.fault_streaks.record_success();
+            }
             Err(fault) => {
                 self.record_fault(fault, caller.client_id);
-                self.breakers.record_failure(
-                    fault.kind,
-                    admissions,
-                    &self.fault_log,
-                    Instant::now(),
-                );
+                let now = Instant::now();
+                self.breakers
+                    .record_failure(fault.kind, admissions, &self.fault_log, now);
+                if !fault.kind.is_caused_by_load() {
+                    let is_paused = || self.breakers.status(now).state != BreakerState::Closed;
+                    self.fault_streaks.record_failed_call(is_paused, now);
+                }
             }
         }
         TimedAnswer {
@@ -367,7 +383,12 @@ impl<W: World> PluginCore<W> {
     /// that caused the call, if any.
     pub(crate) fn record_fault(&self, fault: &Fault, client_id: Option<&str>) {
         self.faults.add(fault.kind);
-        if self.fault_log.try_acquire(Instant::now()) {
+        let now = Instant::now();
+        // A service that hangs keeps all instances busy, which is part of its outage.
+        if fault.kind != FaultKind::Busy || self.outages.lock().cause(now).is_none() {
+            self.fault_streaks.record_fault(fault, now);
+        }
+        if self.fault_log.try_acquire(now) {
             warn!(
                 plugin = &*self.context.name,
                 client_id = client_id.map(logged_id),
@@ -391,6 +412,11 @@ impl<W: World> PluginCore<W> {
         PluginError::Fault(fault)
     }
 
+    /// Records what a login shows about the availability of an auth plugin.
+    pub(super) fn record_login(&self, client: Applicant, evidence: Evidence) {
+        self.outages.lock().record(client, evidence, Instant::now());
+    }
+
     /// Returns whether a call that belongs to no tenant would be rejected now.
     pub(crate) fn rejects_calls(&self) -> bool {
         self.breakers.rejects_calls(Instant::now())
@@ -398,7 +424,9 @@ impl<W: World> PluginCore<W> {
 
     pub(crate) fn status(&self) -> PluginStatus {
         let stats = self.pool.stats();
-        let breakers = self.breakers.status(Instant::now());
+        let now = Instant::now();
+        let breakers = self.breakers.status(now);
+        let login_outage = self.outages.lock().cause(now).map(str::to_owned);
         PluginStatus {
             version: self.component.manifest.version.clone(),
             sha256: self.component.sha256,
@@ -408,6 +436,8 @@ impl<W: World> PluginCore<W> {
             paused_tenants: breakers.paused_tenants,
             is_paused_outside_tenants: breakers.is_paused_outside_tenants,
             key_set_failure: self.context.key_sets.fetch_failure(),
+            recurring_fault: self.fault_streaks.recurring_fault(now),
+            login_outage,
             calls: stats.call_durations.count(),
             busy_time: Duration::from_secs_f64(stats.call_durations.sum_seconds()),
             call_durations: stats.call_durations,

@@ -1,5 +1,8 @@
 //! HTTP requests, responses and errors.
 
+/// Start of the text of [`HttpError::Failed`] if the connection or TLS has failed.
+pub(super) const IO_PREFIX: &str = "io: ";
+
 /// HTTP request of a plugin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
@@ -40,4 +43,14 @@ pub enum HttpError {
     /// invalid.
     #[error("{0}")]
     Failed(String),
+}
+
+impl HttpError {
+    /// Returns whether the server could not be reached, as opposed to an invalid request or response.
+    pub fn is_network_failure(&self) -> bool {
+        match self {
+            Self::NotGranted(_) | Self::TimedOut => true,
+            Self::Failed(why) => why.starts_with(IO_PREFIX),
+        }
+    }
 }

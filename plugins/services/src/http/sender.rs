@@ -9,7 +9,7 @@ use dunlin_net::client::{NameResolver, OutboundProxy};
 
 use super::allowed_origins::AllowedOrigins;
 use super::guard::AddressGuard;
-use super::message::{HttpError, Request, Response};
+use super::message::{HttpError, IO_PREFIX, Request, Response};
 use super::prepared_request::{MAX_HEADER_FIELD_BYTES, MAX_HEADER_FIELDS, PreparedRequest};
 use crate::net::error::TcpError;
 use crate::net::tls::ClientTls;
@@ -139,9 +139,9 @@ impl Sender {
             Error::Io(error) if error.kind() == ErrorKind::TimedOut => HttpError::TimedOut,
             Error::Invalid(_) | Error::BodyTooLarge(_) => HttpError::Failed(error.to_string()),
             Error::Handshake(error) => {
-                HttpError::Failed(format!("io: {}", self.tls.explain(error)))
+                HttpError::Failed(format!("{IO_PREFIX}{}", self.tls.explain(error)))
             }
-            error => HttpError::Failed(format!("io: {}", TcpError::from(error))),
+            error => HttpError::Failed(format!("{IO_PREFIX}{}", TcpError::from(error))),
         }
     }
 }

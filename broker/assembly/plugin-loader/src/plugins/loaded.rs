@@ -505,6 +505,8 @@ fn stats_of(
         paused_tenants: status.paused_tenants,
         is_paused_outside_tenants: status.is_paused_outside_tenants,
         key_set_failure: status.key_set_failure,
+        recurring_fault: status.recurring_fault,
+        login_outage: status.login_outage,
         calls: status.calls,
         faults: faults
             .map(|(kind, count)| (kind.as_str(), *count))

@@ -24,6 +24,10 @@ pub struct PluginStats {
     pub is_paused_outside_tenants: bool,
     /// Reason why one of the plugin's key sets could not be fetched the last time.
     pub key_set_failure: Option<String>,
+    /// Latest fault, if the plugin keeps failing. Unlike the state of the breaker, it lasts between two pauses.
+    pub recurring_fault: Option<String>,
+    /// Cause of the latest failure, if an auth plugin or its service is unavailable for most logins. Faults don't count.
+    pub login_outage: Option<String>,
     /// Number of calls of the plugin.
     pub calls: u64,
     /// Number of failed calls of the plugin, by cause.

@@ -4,7 +4,11 @@ use dunlin_plugin_services::{HttpError, Request as Outgoing, Response as Incomin
 
 use crate::{
     bindings::dunlin::plugin::http::{Error, Host, Request, Response},
-    instance::{network::NO_NETWORK, service_failure, state::InstanceState},
+    instance::{
+        network::NO_NETWORK,
+        service_failure::{self, Contact},
+        state::InstanceState,
+    },
 };
 
 impl Host for InstanceState {
@@ -17,6 +21,7 @@ impl Host for InstanceState {
         self.call.check_deadline()?;
         if self.call.is_auth() {
             self.service_failure = service_failure::of_response(&response);
+            self.contact = Contact::of_response(&response);
         }
         Ok(match response {
             Ok(Incoming {

@@ -9,6 +9,7 @@ use crate::{
     bindings::dunlin::plugin::tcp::{Connection, Error, Host, HostConnection},
     instance::{
         network::{NO_NETWORK, Network},
+        service_failure::Contact,
         state::InstanceState,
     },
 };
@@ -78,6 +79,12 @@ impl InstanceState {
         let network = self.network.as_mut().ok_or(NO_NETWORK)?;
         let result = operation(network, self.call.network_deadline(timeout_ms));
         self.call.check_deadline()?;
+        if self.call.is_auth() {
+            self.contact = match &result {
+                Ok(_) => Contact::Made,
+                Err(error) => Contact::Failed(error.to_string()),
+            };
+        }
         Ok(result.map_err(|error| match error {
             TcpError::NotGranted(what) => Error::NotGranted(what),
             TcpError::TimedOut => Error::TimedOut,
