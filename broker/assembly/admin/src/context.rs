@@ -4,6 +4,7 @@ mod broker;
 pub mod census;
 mod config;
 pub mod increases;
+pub mod lags;
 mod live_stats;
 mod mqtt;
 mod mqtt_login;

@@ -15,6 +15,7 @@ mod feeds;
 mod flood;
 pub mod history;
 mod instances;
+mod lag;
 mod members;
 pub mod merge;
 mod plugins;

@@ -24,7 +24,7 @@ use dunlin_log::DiskState;
 use dunlin_net::ByteStream;
 use dunlin_os::blocking::LocalFuture;
 use dunlin_queues::{Feeds, SingleNode, supervise};
-use dunlin_router::{Dispatch, Router};
+use dunlin_router::{Dispatch, Router, Session};
 use dunlin_service::{Call, Dispatcher, Request};
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
@@ -82,7 +82,7 @@ impl Cluster {
         &self,
         _: &Config,
         _: &Rc<RefCell<Dispatch>>,
-        _: impl Fn(&Arc<dunlin_router::Session>) + 'static,
+        _: impl Fn(&Arc<Session>) + 'static,
     ) {
     }
 
@@ -160,6 +160,10 @@ impl Cluster {
     pub fn start_draining(&self) {}
 
     pub async fn finish_wills(&self) {}
+
+    pub async fn queues_for_running_nodes(&self, _: &Router) -> Vec<(String, Arc<Session>)> {
+        Vec::new()
+    }
 
     pub async fn status(&self) -> Option<ClusterStatus> {
         None

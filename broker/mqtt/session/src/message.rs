@@ -346,6 +346,13 @@ impl Message {
         split_mark(self.provenance_and_mark()).0
     }
 
+    /// Returns [`Provenance::accepted_ms`] without decoding the rest, or `None` if the time is unknown.
+    #[inline]
+    pub fn accepted_ms(&self) -> Option<u64> {
+        let time = self.provenance_and_mark().first_chunk()?;
+        Some(u64::from_be_bytes(*time)).filter(|time| *time > 0)
+    }
+
     fn provenance_and_mark(&self) -> &[u8] {
         &self.0.slice[self.properties_end_offset() + self.expiry_length()..self.payload_start()]
     }

@@ -92,6 +92,10 @@ pub struct FeedStatus {
     pub bytes: u64,
     /// Time at which the oldest message was accepted, in milliseconds since 1970.
     pub oldest_ms: Option<u64>,
+    /// Time since which a message of a queue waits for a consumer, in milliseconds since 1970. Unlike `oldest_ms`, it
+    /// leaves out retry delays and the time that consumers may take. Other nodes don't get it.
+    #[serde(skip)]
+    pub waiting_since_ms: Option<u64>,
     /// Whether the queue is full at the moment, so that new messages are handled according to its `when_full` setting.
     pub is_full: bool,
     /// Whether idle consumers get no messages because the queue's memory is filled with older messages that can't be
@@ -118,6 +122,7 @@ impl FeedStatus {
             messages: 0,
             bytes: 0,
             oldest_ms: None,
+            waiting_since_ms: None,
             is_full: false,
             is_blocked: false,
             retrying: 0,
@@ -147,6 +152,11 @@ impl FeedStatus {
             messages: self.messages + other.messages,
             bytes: self.bytes + other.bytes,
             oldest_ms: self.oldest_ms.into_iter().chain(other.oldest_ms).min(),
+            waiting_since_ms: self
+                .waiting_since_ms
+                .into_iter()
+                .chain(other.waiting_since_ms)
+                .min(),
             is_full: self.is_full || other.is_full,
             is_blocked: self.is_blocked || other.is_blocked,
             retrying: self.retrying + other.retrying,

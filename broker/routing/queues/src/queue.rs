@@ -257,6 +257,11 @@ impl Queue {
         let dead = self.dead_letters.session().session();
         status.messages += schedule.jobs.len() as u64;
         status.bytes += schedule.jobs.bytes() as u64;
+        // So far, `oldest_ms` only covers the messages that are not scheduled yet.
+        let scheduled = schedule
+            .jobs
+            .waiting_since_ms(schedule.settings.ack_timeout);
+        status.waiting_since_ms = scheduled.into_iter().chain(status.oldest_ms).min();
         status.oldest_ms = schedule
             .jobs
             .messages()

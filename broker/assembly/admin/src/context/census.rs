@@ -18,6 +18,8 @@ pub struct ShardCensus {
     pub queued: Queued,
     /// Sessions that the overview may have to name: the busiest publishers, and those with nearly full queues.
     pub notable: Vec<Arc<Session>>,
+    /// Connected clients that had queued or unacknowledged messages, and so may be lagging.
+    pub receiving: Vec<Arc<Session>>,
     /// Size and client ID of the largest backlog.
     pub largest: Option<(usize, Arc<str>)>,
     /// Size and client ID of the largest queue that outlives its connection, but exists only in memory.

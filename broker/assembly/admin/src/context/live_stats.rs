@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::census::Census;
 use super::increases::Increases;
+use super::lags::Lags;
 use super::records::{Point, Records};
 use super::trends::Trends;
 
@@ -32,6 +33,7 @@ pub struct LiveStats {
     pub census: RefCell<Census>,
     pub trends: RefCell<Trends>,
     pub increases: RefCell<Increases>,
+    pub lags: RefCell<Lags>,
     /// Clients that have begun to flood this node within the last day, oldest first.
     pub floods: RefCell<Vec<Flood>>,
     /// State of the scheduled backups.

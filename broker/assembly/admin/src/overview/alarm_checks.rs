@@ -11,6 +11,7 @@ use dunlin_topic::TopicName;
 use serde_json::{Value, json};
 
 use super::alarms::{MergedAlarm, merged};
+use super::lag::measure::LagMeter;
 use super::{census, problems};
 use crate::context::Admin;
 use crate::context::records::Alarm;
@@ -31,6 +32,7 @@ pub async fn run(admin: Rc<Admin>) {
 async fn check_periodically(admin: &Admin) {
     let records = &admin.live_stats.records;
     let mut topics = AlarmTopics::default();
+    let mut lag_meter = LagMeter::default();
     loop {
         if !admin.config.running().current.config.sys.interval.is_zero() {
             let alarms = merged(&records.borrow(), &admin.name);
@@ -41,6 +43,7 @@ async fn check_periodically(admin: &Admin) {
         forecast::sample_disk(admin);
         admin.router.ticks().sleep_at_most(CHECK_INTERVAL).await;
         let candidates = census::current(admin).busiest_and_nearly_full_sessions();
+        lag_meter.measure(admin).await;
         let found = problems::current(admin, &candidates).await;
         let found = found.into_iter().map(to_alarm).collect();
         let now = unix_millis(SystemTime::now());

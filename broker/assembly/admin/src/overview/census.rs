@@ -7,7 +7,10 @@ use std::cell::Ref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_router::{Listing, NODE_CLIENT_ID_PREFIX, QueueUsage, Router, is_feed_client_id};
+use dunlin_router::{
+    BRIDGE_CLIENT_ID_PREFIX, Listing, NODE_CLIENT_ID_PREFIX, QueueUsage, Router, Session,
+    is_feed_client_id,
+};
 use dunlin_topic::tenant;
 use tokio::task::yield_now;
 use tokio::time::sleep;
@@ -62,6 +65,13 @@ pub async fn run(admin: &Admin) {
     }
 }
 
+/// Returns whether a session with this number of queued messages has a connected client for which any message waits.
+pub fn is_receiving_client(session: &Session, queued: usize) -> bool {
+    (queued > 0 || session.has_pending_output())
+        && !session.client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX)
+        && session.is_connected()
+}
+
 fn has_few_sessions(router: &Router) -> bool {
     router.total_sessions() <= MAX_VISITED_PER_REQUEST
 }
@@ -108,6 +118,9 @@ fn scan_shard_and_count_sessions(admin: &Admin, shard: usize) -> usize {
             continue;
         }
         found.queued.for_clients += messages;
+        if is_receiving_client(&session, messages) {
+            found.receiving.push(session.clone());
+        }
         if messages > 0 && ClientQueueState::read(router, &session).is_nearly_full() {
             found.notable.push(session);
         } else {

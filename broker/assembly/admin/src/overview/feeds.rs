@@ -68,6 +68,8 @@ fn problems_of_queue_or_stream(admin: &Admin, partitions: &[FeedStatus]) -> Vec<
     let Some(status) = partitions.iter().cloned().reduce(FeedStatus::merge) else {
         return Vec::new();
     };
+    // This saves a second request to the host of each queue.
+    super::lag::measure::measure_queue(admin, &status);
     let definition = admin.feeds.feeds.definition_of(&partitions[0].id);
     match definition.as_ref().map(|definition| &definition.settings) {
         Some(Settings::Queue(settings)) => {

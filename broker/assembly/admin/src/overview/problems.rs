@@ -68,6 +68,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let of_bridges = busy.iter().flat_map(bridges::find);
     problems.extend(of_bridges.filter(|problem| seen.insert(problem.title.clone())));
     problems.extend(feeds::current(admin).await);
+    problems.extend(super::lag::find(admin));
     problems.extend(plugins::find(admin));
     let incidents = admin.router.metrics().incidents().recent(0);
     let is_partial = admin.cluster.has_live_peers();

@@ -19,7 +19,7 @@ use dunlin_node::{
     WaitingSessionLocator, run_evictions,
 };
 use dunlin_queues::{Feeds, SingleNode, supervise};
-use dunlin_router::{Dispatch, Router};
+use dunlin_router::{Dispatch, Router, Session};
 use dunlin_service::{Call, Dispatcher, Request};
 use dunlin_time::Clock;
 use prometheus::proto::MetricFamily;
@@ -337,6 +337,14 @@ impl Cluster {
     /// Describes this node and the other nodes of the cluster. Returns `None` if the broker belongs to no cluster.
     pub async fn view(&self, router: &Router) -> Option<ClusterNodes> {
         nodes::describe_nodes(self.0.as_ref()?, router).await
+    }
+
+    /// Returns this node's queues for the other nodes that are up, each with the name of its node.
+    pub async fn queues_for_running_nodes(&self, router: &Router) -> Vec<(String, Arc<Session>)> {
+        match &self.0 {
+            Some(node) => nodes::queues_for_running_nodes(node, router).await,
+            None => Vec::new(),
+        }
     }
 
     /// Returns the state of the cluster from the perspective of this node. `None` if the broker belongs to no cluster

@@ -1,10 +1,12 @@
 //! Describes the nodes of the cluster for the API and the dashboard.
 
+use std::sync::Arc;
+
 use dunlin_api::cluster as api;
 use dunlin_api::cluster::{Log, NodeQueue, RoundTrip};
-use dunlin_node::{ClusterHealth, Node, NodeId, add_names_to_node_ids};
+use dunlin_node::{ClusterHealth, MemberState, Node, NodeId, add_names_to_node_ids};
 use dunlin_process::version;
-use dunlin_router::Router;
+use dunlin_router::{Router, Session};
 
 use crate::view::ClusterNodes;
 
@@ -85,4 +87,30 @@ pub async fn describe_nodes(node: &Node, router: &Router) -> Option<ClusterNodes
         voters: view.voters.len(),
     };
     Some(ClusterNodes { own, others, log })
+}
+
+/// Returns this node's queues for the other nodes that are up, each with the name of its node.
+pub async fn queues_for_running_nodes(node: &Node, router: &Router) -> Vec<(String, Arc<Session>)> {
+    let Some(view) = node.status_view().await else {
+        return Vec::new();
+    };
+    let peers = node.peers();
+    let health = ClusterHealth {
+        view: &view,
+        peers: &peers,
+    };
+    let mut queues = Vec::new();
+    for member in view.state.members() {
+        let is_up = matches!(
+            health.state(member),
+            MemberState::Ready | MemberState::Unready
+        );
+        if is_up
+            && member.node.id != node.id()
+            && let Some(queue) = router.node_queue(member.store.get())
+        {
+            queues.push((member.node.name.clone(), queue));
+        }
+    }
+    queues
 }

@@ -167,6 +167,14 @@ impl Consumer {
         node_red::matching_topic(filter, topic).into()
     }
 
+    /// Returns the offset at which a stream ended when this reader opened it. `None` before that, and for a queue.
+    pub fn end_of_history(&self) -> Option<u64> {
+        match &self.role {
+            Role::Reader(reader) => reader.read.map(|(opened, _)| opened.end),
+            Role::QueueConsumer(_) => None,
+        }
+    }
+
     pub fn is_retired(&self) -> bool {
         matches!(&self.role, Role::QueueConsumer(state) if state.is_retired)
     }

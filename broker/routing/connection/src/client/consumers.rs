@@ -3,13 +3,13 @@
 //! These messages are not a part of the session: they stay in their queue or stream, and are delivered again from there if
 //! the connection ends before they are acknowledged.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use dunlin_codec::{PacketId, ReasonCode};
 use dunlin_journal::{Change, ProgressChange};
 use dunlin_queues::{Annotator, Answer, Outcome};
 use dunlin_router::ports::Urgency;
-use dunlin_router::{Router, Session};
+use dunlin_router::{Router, Session, StreamBacklog};
 use dunlin_session::Server;
 use dunlin_time::Monotonic;
 
@@ -40,6 +40,8 @@ pub(crate) struct UnackedDelivery {
     pub number: u64,
     /// Bytes that the message counts against the send quota, as returned by [`Server::free_last_sent_message_and_count_bytes`].
     pub bytes: u32,
+    /// Time at which the message was accepted, in milliseconds since 1970.
+    pub accepted_ms: Option<u64>,
 }
 
 impl Consumers {
@@ -50,6 +52,35 @@ impl Consumers {
             .filter_map(Consumer::suback_deadline)
             .chain(self.retry_at)
             .min()
+    }
+
+    /// Returns the streams with messages that wait for the client, by name.
+    pub fn stream_backlogs(&self) -> BTreeMap<String, StreamBacklog> {
+        let mut streams = BTreeMap::new();
+        for consumer in &self.list {
+            let Some(end) = consumer.end_of_history() else {
+                continue;
+            };
+            let mut inflight = self.inflight.iter();
+            let sent = inflight.find(|sent| sent.consumer == consumer.number);
+            let (offset, time) = match (sent, consumer.pending.front()) {
+                (Some(sent), _) => (sent.number, sent.accepted_ms),
+                (None, Some(item)) => (item.number, item.message.accepted_ms()),
+                (None, None) => continue,
+            };
+            let Some(oldest_ms) = time else {
+                continue;
+            };
+            // Each partition and each filter has its own consumer.
+            let name = consumer.address.id.name().to_owned();
+            let sum = streams.entry(name).or_insert(StreamBacklog {
+                oldest_ms,
+                history: 0,
+            });
+            sum.oldest_ms = sum.oldest_ms.min(oldest_ms);
+            sum.history += end.saturating_sub(offset);
+        }
+        streams
     }
 
     /// Handles the PUBACK for a message, which need not be from a queue or stream.

@@ -16,6 +16,7 @@ use dunlin_session::Failure;
 use dunlin_time::Monotonic;
 
 use crate::client::Client;
+use crate::client::consumers::Consumers;
 use crate::close_reason::CloseReason;
 use crate::connection::Connection;
 use crate::connection::migration::follow_address;
@@ -113,11 +114,13 @@ impl Connection {
         if let Err(reason) = outcome.map(drop).and(flushed) {
             return Poll::Ready(reason);
         }
-        if self.client.session.is_congested() {
-            let after = self.unsent_and_unacknowledged();
-            if turn.messages.sent > 0 || after.0 < unsent || after.1 < unacknowledged {
-                self.client.session.note_progress();
-            }
+        let after = self.unsent_and_unacknowledged();
+        let session = &self.client.session;
+        session.set_has_pending_output(after != (0, 0));
+        if session.is_congested()
+            && (turn.messages.sent > 0 || after.0 < unsent || after.1 < unacknowledged)
+        {
+            session.note_progress();
         }
         let deadline = self.deadline(turn.now.monotonic);
         timers.arm(&mut self.timer, deadline, turn.context.waker());
@@ -284,12 +287,22 @@ impl Connection {
     /// Returns details about the connection that are shown to operators.
     fn details(&self) -> ConnectionDetails {
         let (mqtt, will) = (&self.client.mqtt, self.publisher.will.as_ref());
+        let streams = self
+            .client
+            .consumers
+            .as_deref()
+            .map(Consumers::stream_backlogs);
         ConnectionDetails {
             keep_alive: mqtt.keep_alive(),
             session_expiry: mqtt.session_expiry(),
             inflight: mqtt.unacknowledged(),
             inflight_qos_1: mqtt.unacknowledged_qos_1(),
             inflight_limit: mqtt.window(),
+            // The placeholders for messages of queues and streams have no time.
+            oldest_inflight_ms: mqtt
+                .inflight_deliveries()
+                .find_map(|delivery| delivery.message.accepted_ms()),
+            streams: streams.unwrap_or_default(),
             received: self.publisher.messages,
             sent: self.subscriber.messages,
             will: will.map(|will| (will.topic.clone(), will.delay)),

@@ -200,6 +200,7 @@ fn send_pending(
         if sent == Some(SendOutcome::Sent) && client.is_traced(&turn.worker.traces) {
             trace_delivery(client, turn, consumer, item);
         }
+        let accepted_ms = item.message.accepted_ms();
         consumer.pending.pop_front();
         match sent {
             Some(SendOutcome::Sent) if qos == Qos::AtMostOnce => {
@@ -215,6 +216,7 @@ fn send_pending(
                     consumer: consumer.number,
                     number,
                     bytes,
+                    accepted_ms,
                 });
             }
             // Return the message to the queue as `Unreadable`. An expired message needs no outcome of its own, because

@@ -205,3 +205,33 @@ pub async fn yield_until(mut condition: impl FnMut() -> bool) {
     .await
     .unwrap();
 }
+
+#[tokio::test]
+async fn a_session_shows_a_message_that_its_client_does_not_acknowledge() {
+    let run = async {
+        let broker = Broker::start();
+        let mut subscriber = broker.client(&connect(b's')).await;
+        subscriber.write_all(&SUBSCRIBE).await.unwrap();
+        assert_eq!(read(&mut subscriber, 5).await, SUBACK);
+        let session = broker.router.session("s").unwrap();
+        let before_ms = broker.router.system_ms();
+        let mut publisher = broker.client(&connect(b'p')).await;
+        let publish = [0x32, 6, 0, 1, b't', 0, 1, b'x'];
+        publisher.write_all(&publish).await.unwrap();
+        let received = read(&mut subscriber, publish.len()).await;
+        assert!(session.queue_len() == 0 && session.has_pending_output());
+        let oldest_ms = async || session.details().await.unwrap().oldest_inflight_ms;
+        assert!(oldest_ms().await >= Some(before_ms));
+
+        let puback = [0x40, 2, received[5], received[6]];
+        subscriber.write_all(&puback).await.unwrap();
+        let acknowledged = async {
+            while session.has_pending_output() {
+                yield_now().await;
+            }
+        };
+        timeout(RESPONSE_TIMEOUT, acknowledged).await.unwrap();
+        assert_eq!(oldest_ms().await, None);
+    };
+    LocalSet::new().run_until(run).await;
+}

@@ -7,6 +7,7 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use dunlin_session::Message;
 use dunlin_time::Monotonic;
@@ -145,6 +146,30 @@ impl Jobs {
 
     pub fn messages(&self) -> impl Iterator<Item = &Message> + Clone {
         self.all.iter().map(|(_, job)| &job.message)
+    }
+
+    /// Returns since when a message waits for a consumer, in milliseconds since 1970. A message that is being retried
+    /// doesn't count unless it is ready, and neither do the later ones with its key.
+    pub fn waiting_since_ms(&self, ack_timeout: Duration) -> Option<u64> {
+        let is_retried = |job: &Job| job.is_paused() || job.attempts() > 0;
+        let jobs = || self.all.iter().map(|(_, job)| job);
+        let retried = jobs().filter(|job| is_retried(job));
+        let retried_keys = BTreeSet::from_iter(retried.filter_map(|job| job.key));
+        let times = jobs().filter_map(|job| {
+            let accepted_ms = job.message.accepted_ms()?;
+            match job.state {
+                State::Ready(_) => Some(accepted_ms),
+                State::Blocked if job.key.is_some_and(|key| retried_keys.contains(&key)) => None,
+                State::Blocked => Some(accepted_ms),
+                // The work takes at most `ack_timeout`. For the rest of its age, the message has waited in the queue or
+                // behind others that its consumer has prefetched.
+                State::Leased if !is_retried(job) => {
+                    Some(accepted_ms.saturating_add(ack_timeout.as_millis() as u64))
+                }
+                State::Leased | State::Paused(_) => None,
+            }
+        });
+        times.min()
     }
 
     /// Returns the messages that are ready for delivery, each with its sequence number, starting at the number `from`.

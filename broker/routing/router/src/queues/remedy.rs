@@ -25,21 +25,23 @@ pub fn remedy_for_full_queue(client_id: &str) -> String {
     } else if client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
         "restart the node that `dunlin cluster status` shows as down, or run `dunlin cluster remove NODE`".into()
     } else {
-        // Clients choose their IDs, and operators paste this command into a shell. Only U+0000 can't be quoted, which
-        // MQTT forbids.
-        let id = shlex::try_quote(client_id).unwrap_or_default();
-        let separator = if client_id.starts_with('-') {
-            "-- "
-        } else {
-            ""
-        };
-        format!("connect its client, or run `dunlin purge {separator}{id}`")
+        let id = shell_arguments(&[client_id]);
+        format!("connect its client, or run `dunlin purge {id}`")
     }
 }
 
 /// Returns a part of a sentence with the commands that remove the dead letters of the remote system with this name.
 pub fn remedy_for_dead_letters(name: &str) -> String {
     format!("run `dunlin bridges --retry {name} --all` or `dunlin bridges --discard {name} --all`")
+}
+
+/// Formats names as the last arguments of a command that operators paste into a shell. Clients choose their IDs, so
+/// these can contain anything.
+pub fn shell_arguments(names: &[&str]) -> String {
+    let looks_like_option = names.iter().any(|name| name.starts_with('-'));
+    let separator = looks_like_option.then_some("--");
+    // Only U+0000 can't be quoted, which MQTT forbids.
+    shlex::try_join(separator.into_iter().chain(names.iter().copied())).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Information about a session's client, for display and for checks of its access.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -200,6 +201,10 @@ pub struct ConnectionDetails {
     pub inflight_qos_1: usize,
     /// Maximum number of unacknowledged QoS 1 and 2 messages to the client.
     pub inflight_limit: u16,
+    /// Time at which the first inflight message from the session's queue was accepted, in milliseconds since 1970.
+    pub oldest_inflight_ms: Option<u64>,
+    /// Streams with messages that wait for the client, by name.
+    pub streams: BTreeMap<String, StreamBacklog>,
     /// Number of messages that the client has published on this connection.
     pub received: u64,
     /// Number of messages sent to the client on this connection.
@@ -209,6 +214,15 @@ pub struct ConnectionDetails {
     /// Identity of the client for access rules: a `dunlin_auth::Principal`. Its type is hidden, because the router
     /// doesn't depend on that crate.
     pub principal: Option<Arc<dyn Any + Send + Sync>>,
+}
+
+/// Messages of a stream that a reader has not acknowledged.
+#[derive(Clone, Copy, Debug)]
+pub struct StreamBacklog {
+    /// Time at which the oldest one was accepted, in milliseconds since 1970.
+    pub oldest_ms: u64,
+    /// Number of those that the stream already had when the reader opened it.
+    pub history: u64,
 }
 
 impl ClientInfo {

@@ -88,6 +88,8 @@ const STALLED: u8 = 4;
 const EXEMPT_FROM_DISK_BUDGET: u8 = 8;
 /// Bit of [`Session::flags`]: the session survives the end of its connection.
 const PERSISTENT: u8 = 64;
+/// Bit of [`Session::flags`]: the connection waits for its client to read or acknowledge something.
+const OUTPUT_PENDING: u8 = 128;
 
 /// Reason why a declared queue accepts no new messages, other than the size of its own session's queue. The
 /// discriminant is a bit of [`Session::flags`].
@@ -113,8 +115,8 @@ pub struct Session {
     /// their publishers only after they are stored.
     stored: bool,
     owner: QueueOwner,
-    /// Bit set of [`ENDED`], [`GROUP_MEMBER`], [`STALLED`], [`EXEMPT_FROM_DISK_BUDGET`], [`PERSISTENT`] and
-    /// [`FullReason`].
+    /// Bit set of [`ENDED`], [`GROUP_MEMBER`], [`STALLED`], [`EXEMPT_FROM_DISK_BUDGET`], [`PERSISTENT`],
+    /// [`OUTPUT_PENDING`] and [`FullReason`].
     flags: AtomicU8,
     /// Temporary byte limit of the queue, as an exponent: the limit is `1 << restriction`, and 0 means none. Set for a
     /// clean session when its tenant has used half of its quota for the queues of clean sessions. Cleared when the
@@ -231,6 +233,18 @@ impl Session {
     /// Sets whether the session survives the end of its connection, as requested in CONNECT.
     pub fn set_persistent(&self, persistent: bool) {
         self.set_flag(PERSISTENT, persistent);
+    }
+
+    /// Returns whether the connection waits for its client to read or acknowledge something, which the queue doesn't
+    /// show. Has no meaning while the client is offline.
+    pub fn has_pending_output(&self) -> bool {
+        self.flags.load(Ordering::Relaxed) & OUTPUT_PENDING != 0
+    }
+
+    /// Sets the value of [`Session::has_pending_output`]. Only writes if it changes.
+    #[inline]
+    pub fn set_has_pending_output(&self, is_pending: bool) {
+        self.set_flag(OUTPUT_PENDING, is_pending);
     }
 
     /// Returns whether the session has a will: that of its connection, or a delayed one if the client is offline.
@@ -453,6 +467,7 @@ impl Session {
     }
 
     /// Sets or clears a flag. Returns whether it has changed.
+    #[inline]
     fn set_flag(&self, bit: u8, is_set: bool) -> bool {
         let changes = (self.flags.load(Ordering::Relaxed) & bit != 0) != is_set;
         if changes && is_set {

@@ -54,7 +54,7 @@ impl Bench {
     /// Adds a message, which has a key if its topic has two levels.
     fn add(&mut self, topic: &str) {
         let provenance = Provenance {
-            accepted_ms: 0,
+            accepted_ms: 1 + self.now.0,
             serial: self.added.into(),
             client_id: "",
             user_name: "",
@@ -554,4 +554,21 @@ fn failed_messages_can_return_to_the_disk_and_keep_their_counts() {
         [0],
         "only the first message was to blame for the crash"
     );
+}
+
+#[test]
+fn retry_delays_and_the_time_for_a_job_do_not_count_as_waiting() {
+    let mut bench = Bench::new(5);
+    let waiting_since = |bench: &Bench| bench.schedule.jobs.waiting_since_ms(TIMEOUT);
+    bench.add("a/1");
+    assert_eq!(waiting_since(&bench), Some(1));
+    let worker = bench.join(1);
+    bench.step(SECOND);
+    assert_eq!(waiting_since(&bench), Some(30_001));
+    bench.add("a/1");
+    assert_eq!(waiting_since(&bench), Some(1001), "behind a running job");
+    bench.answer(worker, Outcome::Rejected(0x80));
+    assert_eq!(waiting_since(&bench), None, "behind a retry delay");
+    bench.add("a/2");
+    assert_eq!(waiting_since(&bench), Some(1001), "another key");
 }
