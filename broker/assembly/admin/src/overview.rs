@@ -7,6 +7,7 @@ mod backlogs;
 mod bridges;
 mod capacity;
 pub mod census;
+mod certificates;
 mod cluster;
 mod configuration;
 mod counters;

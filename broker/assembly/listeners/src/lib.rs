@@ -28,14 +28,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::SystemTime;
 
 use access::LoginState;
 use dunlin_auth::{AccessPolicy, HashingPool, ManagedAccess};
 use dunlin_catalog::{Kind, Kinds};
 use dunlin_config::Config;
 use dunlin_connection::{ListenerContext, PreAuthenticated};
-use dunlin_net::{AcceptedConnection, QuicPort};
+use dunlin_net::{AcceptedConnection, QuicPort, Validity};
 use dunlin_plugin_loader::plugins::Plugins;
 use dunlin_reconciler::{ManagedPolicies, ReviewCompletion, SessionReview, SessionTerms};
 use dunlin_topic::tenant;
@@ -117,9 +116,9 @@ impl Listeners {
         connections
     }
 
-    /// Returns the certificates of all listeners with TLS: the listener's name, the certificate file, and the expiry
-    /// time.
-    pub fn certificates(&self) -> Vec<(String, PathBuf, SystemTime)> {
+    /// Returns the certificates of all listeners with TLS: the listener's name, the certificate file, and the dates
+    /// of its chain.
+    pub fn certificates(&self) -> Vec<(String, PathBuf, Vec<Validity>)> {
         self.running
             .iter()
             .filter_map(RunningListener::certificate)

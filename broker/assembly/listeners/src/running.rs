@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use dunlin_auth::AccessPolicy;
@@ -12,7 +12,7 @@ use dunlin_connection::{
 };
 use dunlin_net::{
     AcceptedConnection, ListenAddress, Listener as Socket, ListenerSettings, QuicPort,
-    RevocationLists,
+    RevocationLists, Validity,
 };
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -135,11 +135,11 @@ impl RunningListener {
         self.connections.connections()
     }
 
-    /// Returns the listener's name, the file of its certificate, and the certificate's expiry time. `None` without TLS.
-    pub fn certificate(&self) -> Option<(String, PathBuf, SystemTime)> {
+    /// Returns the listener's name, the file of its certificate, and the dates of its chain. `None` without TLS.
+    pub fn certificate(&self) -> Option<(String, PathBuf, Vec<Validity>)> {
         let file = self.listener.tls.as_ref()?.certificate.clone();
-        let ends = self.context()?.transport.tls()?.certificate_expiry()?;
-        Some((self.listener.label(), file, ends))
+        let chain = self.context()?.transport.tls()?.validities().to_vec();
+        Some((self.listener.label(), file, chain))
     }
 
     /// Returns the context of new connections: the settings that they share.

@@ -37,6 +37,7 @@ mod revocation;
 mod settings;
 mod stream;
 mod tls;
+mod validity;
 mod websocket;
 mod wildcard;
 mod wrong_protocol;
@@ -56,6 +57,7 @@ pub use settings::{
 };
 pub use stream::{ByteStream, Stream};
 pub use tls::{Tls, TlsError};
+pub use validity::Validity;
 pub use websocket::{
     UpgradeError, UpgradeRefusal, accept_upgrade, is_ip_or_localhost, is_same_origin,
 };

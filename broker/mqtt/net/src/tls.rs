@@ -10,12 +10,11 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{CipherSuite, InvalidMessage, NamedGroup, RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -27,6 +26,7 @@ use crate::crypto::{crypto_provider, server_crypto_provider};
 use crate::pem;
 use crate::revocation::{CertificateSerial, ClientAuthorities, RevocationLists, has_signed};
 use crate::settings::{SettingsError, TlsSettings, TlsVersion};
+use crate::validity::Validity;
 pub(crate) use advice::explain;
 pub(crate) use stream::TlsStream;
 use verifier::ClientVerifier;
@@ -48,7 +48,7 @@ struct LoadedTls {
     /// Configurations that also have P-384, which rustls then selects whenever it can.
     all_groups: Configs,
     authorities: Arc<ClientAuthorities>,
-    expiry: Option<SystemTime>,
+    validities: Vec<Validity>,
 }
 
 /// Configurations that differ in how they select the cipher.
@@ -97,9 +97,10 @@ impl Tls {
         }
     }
 
-    /// Returns when the server certificate expires, or `None` if that cannot be determined.
-    pub fn certificate_expiry(&self) -> Option<SystemTime> {
-        self.loaded.expiry
+    /// Returns the dates of the server certificate, followed by those of its issuers in the chain, as far as they can
+    /// be read.
+    pub fn validities(&self) -> &[Validity] {
+        &self.loaded.validities
     }
 
     /// Returns the configuration for a new QUIC connection, which always follows the client's order of preference for
@@ -171,7 +172,7 @@ fn load(settings: &TlsSettings) -> Result<(LoadedTls, RevocationLists), Settings
     };
     let chain = chain(&certificate, &settings.intermediates)?;
     let private = pem::read_private_key(key.path).map_err(|problem| key.error(problem))?;
-    let expiry = chain.first().and_then(expiry_of);
+    let validities = Vec::from_iter(chain.iter().map_while(|der| Validity::of_certificate(der)));
 
     let provider = Arc::new(ciphers::fastest_first(server_crypto_provider()));
     let versions: &[_] = match settings.minimum_version {
@@ -205,7 +206,7 @@ fn load(settings: &TlsSettings) -> Result<(LoadedTls, RevocationLists), Settings
         cheap_groups: Configs::new(cheap_groups),
         all_groups: Configs::new(all_groups),
         authorities: clients.authorities.clone(),
-        expiry,
+        validities,
     };
     Ok((loaded, clients.lists.clone()))
 }
@@ -237,20 +238,6 @@ fn configure(config: &mut ServerConfig, settings: &TlsSettings) -> Result<(), Se
 /// ticket of the old one.
 fn allows_resumption(settings: &TlsSettings) -> bool {
     settings.client_ca.is_empty() || (settings.ignore_client_dates && settings.crl.is_none())
-}
-
-/// Returns when a certificate expires. Verifying it for the latest possible time fails with an error that contains the
-/// date.
-fn expiry_of(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
-    let certificate = EndEntityCert::try_from(certificate).ok()?;
-    let late = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
-    let usage = webpki::KeyUsage::server_auth();
-    match certificate.verify_for_usage(&[], &[], &[], late, usage, None, None) {
-        Err(webpki::Error::CertExpired { not_after, .. }) => {
-            SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(not_after.as_secs()))
-        }
-        _ => None,
-    }
 }
 
 /// Returns the server certificate and its intermediate certificates. If the certificate file contains only one

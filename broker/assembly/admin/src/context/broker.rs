@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
@@ -23,6 +23,7 @@ use dunlin_listeners::{Listeners, configured_tenants};
 use dunlin_managed::bans::store::BanStore;
 use dunlin_managed::feeds::Declarations;
 use dunlin_managed::uploads::Uploads;
+use dunlin_net::Validity;
 use dunlin_process::usage::CpuUsage;
 use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
 
@@ -102,14 +103,15 @@ impl Admin {
         Uploads::new(&self.config.running().at_start.config.data_dir)
     }
 
-    /// Returns the server certificates, each with the name of its listener, its file and its expiry time. The admin address
-    /// counts as a listener.
-    pub fn certificates(&self) -> Vec<(String, PathBuf, SystemTime)> {
+    /// Returns the server certificates, each with the name of its listener, its file and the dates of its chain. The
+    /// admin address counts as a listener.
+    pub fn certificates(&self) -> Vec<(String, PathBuf, Vec<Validity>)> {
         let mut certificates = self.listeners.borrow().certificates();
         if let Some(settings) = &self.config.running().current.config.admin.tls
-            && let Some(expiry) = self.tls.get().and_then(|tls| tls.certificate_expiry())
+            && let Some(tls) = self.tls.get()
         {
-            certificates.push(("admin".into(), settings.certificate.clone(), expiry));
+            let chain = tls.validities().to_vec();
+            certificates.push(("admin".into(), settings.certificate.clone(), chain));
         }
         certificates
     }

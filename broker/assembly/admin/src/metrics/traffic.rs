@@ -99,7 +99,10 @@ pub fn listeners(admin: &Admin) -> Vec<MetricFamily> {
     // Several listeners may have the same name, if the operating system chose their ports. The earliest expiry is
     // reported for them.
     let mut expiries = BTreeMap::new();
-    for (listener, _, expiry) in admin.certificates() {
+    for (listener, _, chain) in admin.certificates() {
+        let Some(expiry) = chain.first().map(|server| server.end) else {
+            continue;
+        };
         let first = expiries.entry(listener).or_insert(expiry);
         *first = expiry.min(*first);
     }

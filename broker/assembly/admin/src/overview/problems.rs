@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -24,9 +23,6 @@ use crate::verdicts;
 
 /// Maximum number of nearly full queues that are named. The others are only counted.
 const MAX_NAMES_LISTED_IN_PROBLEMS: usize = 3;
-/// A certificate is reported as a problem if it expires within this time.
-const MIN_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(30 * DAY);
-const DAY: u64 = 24 * 60 * 60;
 /// Expected wait for a password check above which a problem is reported. Many clients give up after 5 to 30 seconds.
 const PASSWORD_WAIT_ALARM_THRESHOLD: Duration = Duration::from_secs(3);
 /// Time after which a scheduled backup that is still not complete is reported.
@@ -57,10 +53,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
         );
     }
     problems.extend(super::tenants::find(admin));
-    let certificates = admin.certificates();
-    problems.extend(certificates.iter().filter_map(|(listener, file, end)| {
-        expiring_certificate(listener, file, end.duration_since(SystemTime::now()).ok())
-    }));
+    problems.extend(super::certificates::find(admin));
     let mut busy = bridge_state::all(admin);
     busy.retain(|bridge| bridge.is_failing_or_busy() || bridge.stats.dead_letters > 0);
     // The partitions of a system tend to have the same problems.
@@ -193,30 +186,6 @@ fn delayed_logins_problem(admin: &Admin) -> Option<Problem> {
     })
 }
 
-/// Reports a certificate that expires soon. `left` is its remaining validity, or `None` if it has expired.
-fn expiring_certificate(listener: &str, file: &Path, left: Option<Duration>) -> Option<Problem> {
-    if left.is_some_and(|left| left > MIN_CERTIFICATE_VALIDITY) {
-        return None;
-    }
-    let title = match left.map(|left| left.as_secs() / DAY) {
-        None => "A certificate has expired".to_owned(),
-        Some(0) => "A certificate expires today".to_owned(),
-        Some(1) => "A certificate expires tomorrow".to_owned(),
-        Some(days) => format!("A certificate expires in {days} days"),
-    };
-    let text = format!(
-        "Listener {listener}, file {}. Replace the file; the broker loads it without a restart.",
-        file.display()
-    );
-    Some(Problem::new(
-        AlarmKind::CertificateExpiring,
-        listener,
-        title,
-        text,
-        &["settings"],
-    ))
-}
-
 /// Describes a queue that is full or nearly full.
 fn full_queue(session: &Session, queue: &ClientQueueState) -> Problem {
     let why = if session.is_connected() {
@@ -297,27 +266,4 @@ fn queues(sessions: &[Arc<Session>], router: &Router) -> Vec<Problem> {
         ));
     }
     problems
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn certificates_are_reported_in_their_last_thirty_days() {
-        let title = |days: Option<u64>| {
-            let left = days.map(|days| Duration::from_secs(days * DAY + 60));
-            expiring_certificate("tls", Path::new("server.pem"), left).map(|problem| problem.title)
-        };
-        assert_eq!(title(Some(30)), None);
-        assert_eq!(
-            title(Some(29)).as_deref(),
-            Some("A certificate expires in 29 days")
-        );
-        assert_eq!(
-            title(Some(0)).as_deref(),
-            Some("A certificate expires today")
-        );
-        assert_eq!(title(None).as_deref(), Some("A certificate has expired"));
-    }
 }
