@@ -10,6 +10,7 @@ pub mod census;
 mod certificates;
 mod cluster;
 mod configuration;
+mod copies;
 mod counters;
 pub mod events;
 mod feeds;

@@ -10,6 +10,7 @@ use dunlin_api::overview::{BrokerEvent, Figures, Sample};
 use dunlin_data_dir::backup::BackupSchedule;
 use dunlin_metrics::{Counter, DROP_COUNTERS, HistogramSnapshot, Registry, Timing};
 use dunlin_text::timestamps::unix_millis;
+use dunlin_time::Monotonic;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
@@ -42,6 +43,8 @@ pub struct LiveStats {
     pub takeover_obstacle: RefCell<Option<String>>,
     /// Times since which failover instances of this node don't work, by their ID.
     pub failing_instances: RefCell<BTreeMap<String, Instant>>,
+    /// Time since which this node's store lacks a copy that a running node could have.
+    pub copies_missing_since: Cell<Option<Monotonic>>,
     samples: RefCell<VecDeque<Sample>>,
     /// Current day (days since 1970, UTC), and the number of messages dropped before that day began.
     before_today: Cell<(u64, u64)>,

@@ -45,6 +45,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
         problems.extend(cluster::find(&status));
         problems.extend(cluster::unrenewed_certificate(admin));
         problems.extend(super::instances::find(admin, &status));
+        problems.extend(super::copies::find(admin, &status));
     } else if admin.disk.is_stalled() {
         let text = "Slow writes or syncs delay acknowledgements. Check the disk and other programs that use it.";
         problems.insert(
