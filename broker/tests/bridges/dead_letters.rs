@@ -136,6 +136,18 @@ fn a_received_message_that_the_local_broker_refuses_is_stored_and_never_sent_bac
     let page = get(&near, "bridges/cloud/dead-letters");
     assert_eq!(page["dead_letters"][0]["incoming"], true);
     assert_eq!(page["dead_letters"][0]["payload"], payload.as_str());
+
+    let expect_problem = |title: &str| {
+        let problems = || get(&near, "overview")["attention"].take();
+        Wait::seconds(30).matching(problems, |it| it[0]["title"] == title);
+    };
+    expect_problem("Bridge \"cloud\" has dead letters");
+    near.configure(LISTENER);
+    assert_eq!(near.http("POST", "/api/v1/reload", "").0, 200);
+    expect_problem("\"cloud\" is no longer configured, but has dead letters");
+    let (_, output) = bridges_command(&near, &["--discard", "cloud", "--all"]);
+    let problems = get(&near, "overview")["attention"].take();
+    assert_eq!(problems, serde_json::json!([]), "{output}");
 }
 
 #[test]

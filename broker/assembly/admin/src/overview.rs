@@ -23,6 +23,7 @@ pub mod merge;
 mod plugins;
 mod problems;
 mod refusals;
+mod removed_bridges;
 pub mod sampling;
 pub mod summary;
 mod tenants;

@@ -20,6 +20,8 @@ pub struct ShardCensus {
     pub notable: Vec<Arc<Session>>,
     /// Connected clients that had queued or unacknowledged messages, and so may be lagging.
     pub receiving: Vec<Arc<Session>>,
+    /// Names of the bridges, webhooks and connectors that have dead letters, once for each partition.
+    pub systems_with_dead_letters: Vec<String>,
     /// Size and client ID of the largest backlog.
     pub largest: Option<(usize, Arc<str>)>,
     /// Size and client ID of the largest queue that outlives its connection, but exists only in memory.

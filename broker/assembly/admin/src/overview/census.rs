@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_router::{
-    BRIDGE_CLIENT_ID_PREFIX, Listing, NODE_CLIENT_ID_PREFIX, QueueUsage, Router, Session,
-    is_feed_client_id,
+    BRIDGE_CLIENT_ID_PREFIX, BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX, Listing, NODE_CLIENT_ID_PREFIX,
+    Partition, QueueUsage, Router, Session, is_feed_client_id,
 };
 use dunlin_topic::tenant;
 use tokio::task::yield_now;
@@ -99,6 +99,10 @@ fn scan_shard_and_count_sessions(admin: &Admin, shard: usize) -> usize {
         }
         // Skip the internal sessions of declared queues and streams, which are reported separately.
         if is_feed_client_id(&session.client_id) {
+            let owner = Partition::strip_from(&session.client_id);
+            let system = owner.strip_prefix(BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX);
+            let system = system.filter(|_| messages > 0).map(String::from);
+            found.systems_with_dead_letters.extend(system);
             continue;
         }
         if messages > 0 {

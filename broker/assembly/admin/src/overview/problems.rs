@@ -61,6 +61,7 @@ pub async fn current(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let mut seen = HashSet::new();
     let of_bridges = busy.iter().flat_map(bridges::find);
     problems.extend(of_bridges.filter(|problem| seen.insert(problem.title.clone())));
+    problems.extend(super::removed_bridges::find(admin));
     problems.extend(feeds::current(admin).await);
     problems.extend(super::lag::find(admin));
     problems.extend(plugins::find(admin));
