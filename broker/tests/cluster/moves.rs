@@ -232,6 +232,22 @@ fn rebalance_spreads_clients_with_their_sessions() {
     assert_eq!(said, "All nodes have a similar number of clients.\n");
 }
 
+#[test]
+fn rebalance_moves_the_sessions_of_relayed_clients_without_disconnecting_them() {
+    let nodes = nodes_that_move_after("0s");
+    let client_ids = ["a", "b", "c"];
+    for id in client_ids {
+        create_session(&nodes[0], id);
+    }
+    let places = client_ids.into_iter().zip(&nodes);
+    let mut clients = Vec::from_iter(places.map(|(id, node)| resume(node, id)));
+    assert_eq!(nodes[2].metric("cluster_relays"), 1);
+    let said = cluster_command(&nodes[1], &["rebalance"]);
+    assert_eq!(said, "All nodes have a similar number of clients.\n");
+    nodes.iter().for_each(|node| expect_unrelayed(node, 1));
+    clients.iter_mut().for_each(Client::ping);
+}
+
 pub fn expect_no_instances(nodes: &[Daemon]) {
     WAIT.until("the store of the removed node is gone", || {
         let status = cluster_command(&nodes[0], &["status", "--json"]);

@@ -17,7 +17,7 @@ pub const DRAIN: Operation<(), Nothing> = Operation::post(
 
 pub const SHED: Operation<(), Shed> = Operation::post(
     "nodes/{node}/shed/{count}",
-    "Gradually move some clients of a node to other nodes, and their sessions with them",
+    "Gradually move some clients of a node to other nodes, and their sessions with them; 0 only moves relayed sessions",
 );
 
 pub const RESUME: Operation<(), Nothing> = Operation::post(

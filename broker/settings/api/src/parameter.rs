@@ -45,7 +45,8 @@ impl ParameterType {
             "topic" => ParameterType::Topic,
             "kind" => ParameterType::OneOf(&["client", "user", "address", "device"]),
             "voters" => ParameterType::OneOf(&["1", "3", "5"]),
-            "count" | "rule" => ParameterType::Count(u32::MAX as u64),
+            "count" => ParameterType::Number,
+            "rule" => ParameterType::Count(u32::MAX as u64),
             _ => ParameterType::Text,
         }
     }

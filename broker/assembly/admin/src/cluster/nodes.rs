@@ -148,7 +148,8 @@ pub async fn shed(call: &Call) -> Answer<Shed> {
     let mut clients = drain::drainable_sessions(&admin.router);
     // Skip clients whose persistent session cannot move, because their new node would only relay them back here.
     clients.retain(|session| !session.is_persistent() || can_move && session.is_stored());
-    clients.truncate(call.number("count").unwrap_or_default());
+    let wanted = call.number::<u64>("count").unwrap_or_default();
+    clients.truncate(usize::try_from(wanted).unwrap_or(usize::MAX));
     let time = Duration::from_secs(clients.len().div_ceil(SHED_PER_SECOND) as u64);
     let count = clients.len();
     tokio::task::spawn_local(async move {

@@ -8,7 +8,8 @@ use crate::commands::api_client::ApiClient;
 use crate::error::Result;
 
 /// The command stops waiting for sessions to move to their clients' nodes when it has seen no progress for this long.
-const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// If it gave up between two batches of moves, it would disconnect clients that are already on the right node.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// Polling interval while sessions move to the nodes that their clients are connected to.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Deviation from the average number of clients, in percent, that is not worth disconnecting clients for.
