@@ -34,10 +34,11 @@ impl ConnectError {
     }
 }
 
-/// Reason why no address of a node led to a connection: the error of the last attempt.
+/// Reason why no address of a node led to a connection: the error of the first name that has an address. Later names
+/// are fallbacks, such as a host name that resolves to a loopback address here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Unreachable {
-    /// Address that was tried last, for display. `None` if the node has no address, or none that can be resolved.
+    /// Address that has failed, for display. `None` if the node has no address, or none that can be resolved.
     address: Option<String>,
     pub error: ConnectError,
 }
@@ -83,6 +84,7 @@ where
         }
     }
     let (mut failure, mut lookup_error) = (None, None);
+    let mut failed_index = usize::MAX;
     let mut under_way = FuturesUnordered::new();
     let (mut tried, mut next_attempt) = (0, Instant::now());
     loop {
@@ -99,8 +101,11 @@ where
             Some((index, address, connected)) = under_way.next() => match connected {
                 Ok(connection) => return Ok(connection),
                 Err(error) => {
-                    let address = Some(describe(&names[index], address));
-                    failure = Some(Unreachable { address, error });
+                    if index <= failed_index {
+                        let address = Some(describe(&names[index], address));
+                        failure = Some(Unreachable { address, error });
+                        failed_index = index;
+                    }
                     next_attempt = Instant::now();
                 }
             },
@@ -247,7 +252,7 @@ mod tests {
         };
         let refused = ConnectError::failed("refused");
         assert_eq!(
-            error(&["127.0.0.1:2"], refused.clone()).await,
+            error(&["127.0.0.1:2", "127.0.0.1:3"], refused.clone()).await,
             "127.0.0.1:2: refused"
         );
         assert_eq!(error(&[], refused).await, "peer has no address");
