@@ -180,7 +180,7 @@ fn an_operator_promotes_an_outdated_replica() {
     lose_owner_while_degraded(owner, follower, &mut publisher);
     WAIT.until("the status names the command", || {
         let status = cluster_command(third, &["status"]);
-        status.contains("dunlin cluster promote 'n0'")
+        status.contains("dunlin cluster promote n0`")
             && status.contains("Start the node, or remove it")
     });
     let preview = cluster_command(third, &["promote", "n0"]);

@@ -234,8 +234,11 @@ fn a_survivor_reports_the_dead_leader_lost_voters_and_unavailable_sessions() {
         text.contains("\ndunlin_clients_connected ") && !text.contains("\ndunlin_sessions ")
     });
     let said = cluster_command(survivor, &["status"]);
+    // Without a majority, no node can be removed.
     assert!(
-        said.contains(&format!("--with-sessions {owner} {replica}")),
+        said.contains(&format!("Start {owner} or {replica}"))
+            && said.contains("dunlin cluster recover")
+            && !said.contains("dunlin cluster remove"),
         "{said}"
     );
 }

@@ -188,15 +188,16 @@ fn diverged_route_problems(view: &ClusterView) -> Vec<ClusterProblem> {
 
 fn authority_expiry_problem(end: SystemTime, now: SystemTime) -> Option<ClusterProblem> {
     let left = end.duration_since(now).unwrap_or_default();
-    let ends = match left.as_secs() / DAY {
-        0 => "has expired".into(),
-        days => format!("expires in {days} days"),
+    let ends = if left.is_zero() {
+        "has expired".into()
+    } else {
+        format!("expires in {}", format_rounded_duration(left))
     };
     (left < AUTHORITY_RENEWAL_MARGIN).then(|| ClusterProblem {
         kind: ClusterProblemKind::Authority,
         subject: "authority".into(),
         text: format!(
-            "the cluster's certificate authority {ends}: replace it with `dunlin cluster rotate-ca`"
+            "the cluster's certificate authority {ends}: replace it with `dunlin cluster rotate-ca` on a voter"
         ),
     })
 }

@@ -265,7 +265,7 @@ impl BridgeState {
         let queue = self.queue_text();
         if self.is_closed_by_dead_letters {
             format!(
-                "Its dead letters have used up their share of limits.disk, so {}. Raise the limit, or {}.",
+                "Its dead letters have used up their share of limits.disk, so {}. Raise the limit and restart, or {}.",
                 verdicts::effect(Verdict::Refuse),
                 remedy_for_dead_letters(&self.stats.name)
             )

@@ -1,6 +1,7 @@
 //! Problems of single members, and of the majority.
 
 use dunlin_meta::{MemberStatus, NodeId};
+use dunlin_router::shell_arguments;
 
 use crate::metadata::deleted_stores::DeletedStore;
 use crate::problems::health::{ClusterHealth, UnavailableStore};
@@ -13,7 +14,7 @@ pub(super) fn find(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
         health
             .unavailable_stores()
             .into_iter()
-            .map(unavailable_sessions_problem),
+            .map(|store| unavailable_sessions_problem(store, health.leader().is_some())),
     );
     problems.extend(health.view.deleted_stores.iter().map(deleted_store_problem));
     problems.extend(stalled_disk_problems(health));
@@ -47,7 +48,7 @@ fn leader_and_voter_problems(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
             format!(
                 "the cluster has no leader, because this node reaches only {left} of {all} voters, and nodes without a \
                  leader refuse clients after `cluster.lease`. Start {}, or check the network. If they are lost for good, \
-                 use `dunlin cluster recover`",
+                 stop a remaining node and run `dunlin cluster recover` there",
                 lost.join(", ")
             )
         } else {
@@ -63,6 +64,7 @@ fn leader_and_voter_problems(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
         let remedy = if left < needed || !is_down {
             "Check the node and the network".into()
         } else {
+            let name = shell_arguments(&[name]);
             format!("Start the node, or remove it for good with `dunlin cluster remove {name}`. If it is running, check the network")
         };
         let text = format!(
@@ -74,7 +76,7 @@ fn leader_and_voter_problems(health: ClusterHealth<'_>) -> Vec<ClusterProblem> {
     problems
 }
 
-fn unavailable_sessions_problem(unavailable: UnavailableStore) -> ClusterProblem {
+fn unavailable_sessions_problem(unavailable: UnavailableStore, has_leader: bool) -> ClusterProblem {
     let UnavailableStore {
         store,
         owner,
@@ -86,7 +88,7 @@ fn unavailable_sessions_problem(unavailable: UnavailableStore) -> ClusterProblem
         Some(replica) => (
             format!("their owner {owner} and their replica on {replica} are both unreachable"),
             format!("Start {owner} or {replica}. If both are lost for good"),
-            format!("{owner} {replica}"),
+            shell_arguments(&[&owner, &replica]),
         ),
         None => (
             format!(
@@ -94,12 +96,17 @@ fn unavailable_sessions_problem(unavailable: UnavailableStore) -> ClusterProblem
                 if outdated.is_some() { "current " } else { "" }
             ),
             format!("Start {owner}. If it is lost for good"),
-            owner.clone(),
+            shell_arguments(&[&owner]),
         ),
     };
     let remedy = match outdated {
+        // Promotions and removals need a majority.
+        _ if !has_leader => {
+            "start enough other nodes for a majority, or stop a remaining node and run `dunlin cluster recover` there".into()
+        }
         Some((node, _)) => format!(
-            "continue with the outdated replica on {node} with `dunlin cluster promote '{owner}'`"
+            "continue with the outdated replica on {node} with `dunlin cluster promote {}`",
+            shell_arguments(&[&owner])
         ),
         None => {
             format!("delete the sessions with `dunlin cluster remove --with-sessions {remove}`")

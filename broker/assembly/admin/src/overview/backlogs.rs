@@ -90,7 +90,7 @@ pub fn find(admin: &Admin) -> Option<Problem> {
         .find(|(prefix, _)| client_id.starts_with(*prefix))
         .map_or("clients", |(_, page)| page);
     let text = format!(
-        "Queues use {used} of {limit} (limits.disk). {forecast} Raise the limit, {remedy}."
+        "Queues use {used} of {limit} (limits.disk). {forecast} Raise the limit and restart, {remedy}."
     );
     let title = "Disk space for queues is running out";
     Some(Problem::new(

@@ -8,7 +8,7 @@ use dunlin_api::cluster::{Cluster, ClusterProblem, Member};
 use dunlin_api::overview::Problem;
 use dunlin_text::display::{capitalize, format_thousands};
 
-use super::members::{describe_sessions, is_running};
+use super::members::{describe_sessions, is_running, remedy_for_lost_node};
 use crate::context::Admin;
 
 /// Maximum number of cluster changes that a node may have left to apply. With more, it is reported as lagging.
@@ -75,7 +75,7 @@ fn nodes(status: &Cluster) -> Vec<Problem> {
             } else if reason.is_some() {
                 "If this lasts, see its log, and check its links to all other nodes.".to_owned()
             } else {
-                format!("Restart the node, or remove it permanently: dunlin cluster remove {name}.")
+                remedy_for_lost_node(status, node)
             };
             let text = format!("{error}{end}{vote} {sessions} {remedy}");
             let title = format!("{label} is {state}");

@@ -6,6 +6,7 @@ use dunlin_codec::Qos;
 use dunlin_queues::{FeedKind, FeedStatus, QueueSettings, Settings};
 use dunlin_reconciler::partitions;
 use dunlin_router::admission::{Shortage, Verdict};
+use dunlin_router::shell_arguments;
 use dunlin_text::display::{capitalize, format_thousands};
 
 use super::counters;
@@ -94,6 +95,7 @@ fn queue_problems(
     verdict: Option<(Verdict, Shortage)>,
 ) -> Vec<Problem> {
     let (name, messages) = (status.id.name(), format_thousands(status.messages));
+    let argument = shell_arguments(&[name]);
     let mut problems = Vec::new();
     let mut add = |kind, state, text| problems.push(problem(status, kind, state, text));
     if let Some((verdict, shortage)) = verdict {
@@ -104,7 +106,7 @@ fn queue_problems(
             _ => " retry or delete its dead letters,",
         };
         let text = format!(
-            "It has reached {limit}, so {effect}. Messages: {messages}. Add workers,{dead_letters} raise the limit, or run `dunlin queues purge {name}`."
+            "It has reached {limit}, so {effect}. Messages: {messages}. Add workers,{dead_letters} raise the limit, or run `dunlin queues purge {argument}`."
         );
         add(AlarmKind::WorkQueueFull, "is full", text);
     }
@@ -112,7 +114,7 @@ fn queue_problems(
         let text = format!(
             "Idle workers get no messages, because the queue's share of the memory is used up by messages that other workers \
              have, or that wait for their key, a retry or a permission. \
-             `dunlin queues show {name}` lists the workers with their filters and overdue messages."
+             `dunlin queues show {argument}` lists the workers with their filters and overdue messages."
         );
         add(AlarmKind::WorkQueueBlocked, "is blocked", text);
     }
@@ -126,7 +128,7 @@ fn queue_problems(
     }
     if status.dead_letters > 0 {
         let text = format!(
-            "Messages that no worker has processed: {}. List them with `dunlin queues dead-letters {name}`, then retry or discard them.",
+            "Messages that no worker has processed: {}. List them with `dunlin queues dead-letters {argument}`, then retry or discard them.",
             format_thousands(status.dead_letters)
         );
         add(AlarmKind::WorkQueueDeadLetters, "has dead letters", text);
@@ -142,8 +144,9 @@ fn problem_if_undeclared_with_messages(status: &FeedStatus) -> Option<Problem> {
         FeedKind::Stream => AlarmKind::StreamUndeclared,
     };
     let text = format!(
-        "It takes and delivers no messages, but keeps those that it has: {}. Declare it again, or run `dunlin {word}s delete {name}`.",
-        format_thousands(stored)
+        "It takes and delivers no messages, but keeps those that it has: {}. Declare it again, or run `dunlin {word}s delete {}`.",
+        format_thousands(stored),
+        shell_arguments(&[name])
     );
     Some(problem(status, kind, "is no longer declared", text))
 }

@@ -86,7 +86,7 @@ fn resource_problems(admin: &Admin) -> Vec<Problem> {
     if let Some(why) = admin.storage.full_reason() {
         let text = format!(
             "{why}. Retained messages and messages above QoS 0 are rejected. Free some space, or \
-             lower limits.disk_reserve."
+             lower limits.disk_reserve and restart the broker."
         );
         problems.push(admin.problem(AlarmKind::DiskFull, "Disk full", text));
     }
@@ -221,7 +221,10 @@ fn full_queue(session: &Session, queue: &ClientQueueState) -> Problem {
     let mut text =
         format!("{messages} messages are queued, {percent} % of {setting}. {why} {then}{so_far}");
     if session.is_persistent() {
-        text += &format!(" Raise the limit, {}.", remedy_for_full_queue(id));
+        text += &format!(
+            " Raise the limit and restart, {}.",
+            remedy_for_full_queue(id)
+        );
     }
     let title = format!("Queue of {id} is {state}");
     Problem::new(

@@ -6,7 +6,7 @@ use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
 use dunlin_config::TenantConfig;
 use dunlin_queues::{Definition, FeedId, FeedKind};
-use dunlin_router::{TenantAccount, remedy_for_full_queue};
+use dunlin_router::{TenantAccount, remedy_for_full_queue, shell_arguments};
 use dunlin_text::display::format_bytes;
 use dunlin_topic::tenant;
 
@@ -34,7 +34,9 @@ pub fn find(admin: &Admin) -> Vec<Problem> {
 fn not_configured(name: &str) -> Problem {
     let text = format!(
         "The tenant {name} has users or data, but is not configured, so its clients are refused. Add [[tenants]] with \
-         name = \"{name}\" on all nodes. If the tenant is gone for good, run `dunlin tenants delete {name}`."
+         name = \"{name}\" on all nodes. If the tenant is gone for good, run `dunlin tenants delete {}` while all \
+         nodes are up.",
+        shell_arguments(&[name])
     );
     let title = format!("The tenant {name} is not configured");
     problem(AlarmKind::TenantNotConfigured, name, title, text)

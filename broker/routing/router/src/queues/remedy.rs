@@ -9,24 +9,31 @@ use crate::sessions::reserved_ids::{
 /// Returns a part of a sentence with the command that frees the queue of the session with this client ID.
 pub fn remedy_for_full_queue(client_id: &str) -> String {
     let owner = Partition::strip_from(client_id);
+    let id = shell_arguments(&[client_id]);
     if let Some(name) = owner.strip_prefix(BRIDGE_CLIENT_ID_PREFIX) {
         format!(
             "repair its destination, remove any dead letters with `dunlin bridges --retry {name} --all` or \
-             `--discard {name} --all`, or run `dunlin bridges --purge {name}`"
+             `--discard {name} --all`, or run `dunlin bridges --purge {name}` (if it is no longer configured, \
+             `dunlin purge {id}`)"
         )
     } else if let Some(name) = owner.strip_prefix(QUEUE_CLIENT_ID_PREFIX) {
+        let name = shell_arguments(&[name]);
         format!("add workers, or run `dunlin queues purge {name}`")
     } else if let Some(name) = owner.strip_prefix(BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX) {
         format!("retry the dead letters, or run `dunlin bridges --discard {name} --all`")
     } else if let Some(name) = owner.strip_prefix(DEAD_LETTERS_CLIENT_ID_PREFIX) {
-        format!("retry the dead letters, or run `dunlin queues discard {name} --all`")
+        let name = shell_arguments(&[name]);
+        format!("retry the dead letters, or run `dunlin queues discard --all {name}`")
     } else if let Some(name) = owner.strip_prefix(STREAM_CLIENT_ID_PREFIX) {
-        format!("lower the stream's `max_age`, or run `dunlin streams set {name} --max-bytes SIZE`")
+        let name = shell_arguments(&[name]);
+        format!(
+            "lower the stream's `max_age` or `max_bytes`: in the configuration file if that declares it, and otherwise \
+             with `dunlin streams set --max-bytes SIZE {name}`"
+        )
     } else if client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
-        "restart the node that `dunlin cluster status` shows as down, or run `dunlin cluster remove NODE`".into()
+        "start the node that `dunlin cluster status` shows as down, or run `dunlin cluster remove NODE` if it is lost".into()
     } else {
-        let id = shell_arguments(&[client_id]);
-        format!("connect its client, or run `dunlin purge {id}`")
+        format!("let its client read the messages, or run `dunlin purge {id}`")
     }
 }
 
@@ -54,14 +61,17 @@ mod tests {
             ("pump-1", "`dunlin purge pump-1`"),
             ("$tenant/a/b c", "`dunlin purge '$tenant/a/b c'`"),
             ("--yes", "`dunlin purge -- --yes`"),
+            ("it's", "`dunlin purge \"it's\"`"),
+            ("$queue.-jobs", "`dunlin queues purge -- -jobs`"),
             ("$bridge.cloud", "`dunlin bridges --purge cloud`"),
+            ("$bridge.cloud", "`dunlin purge '$bridge.cloud'`"),
             (
                 "$dead.$bridge.cloud",
                 "`dunlin bridges --discard cloud --all`",
             ),
         ] {
             let remedy = remedy_for_full_queue(client_id);
-            assert!(remedy.ends_with(command), "{remedy}");
+            assert!(remedy.contains(command), "{remedy}");
         }
     }
 }
