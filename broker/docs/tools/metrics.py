@@ -16,7 +16,7 @@ those of its [failover instances](../operate/monitoring.md#during-a-failover), w
   `dunlin_alarm` names clients and their addresses. The listener `$node` accepts the queued messages of other nodes.
 - `dunlin_retained_messages` and `dunlin_publishes_unrouted_total` include the broker's own `$SYS` messages.
 - `dunlin_alarm` exists only while an alarm deserves an alert.
-- Histogram buckets are 50 µs, 100 µs, 200 µs and so on, up to 26 s.
+- Histogram buckets are 50 µs, 100 µs, 200 µs and so on, up to 26 s. Those of `dunlin_delivery_seconds` continue up to 3.7 hours.
 
 ## A token for Prometheus
 

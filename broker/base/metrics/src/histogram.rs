@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Number of histogram buckets with an upper bound. The first bucket counts durations up to 50 µs, and each bound is
-/// twice the previous one, up to 26 s.
-pub const BUCKETS: usize = 20;
+/// twice the previous one, up to 3.7 hours.
+const BUCKETS: usize = 29;
 
 const FIRST_BUCKET_BOUND_US: u64 = 50;
 
@@ -132,8 +132,10 @@ mod tests {
             (51, 1),
             (100, 1),
             (101, 2),
-            (26_214_400, BUCKETS - 1),
-            (26_214_401, BUCKETS),
+            (26_214_400, 19),
+            (26_214_401, 20),
+            (13_421_772_800, BUCKETS - 1),
+            (13_421_772_801, BUCKETS),
             (u64::MAX, BUCKETS),
         ] {
             assert_eq!(bucket(us), expected, "{us}");
@@ -147,18 +149,18 @@ mod tests {
         histogram.record(40, 90);
         let before = histogram.snapshot();
         histogram.record(300, 9);
-        histogram.record_shared(Duration::from_secs(60));
+        histogram.record_shared(Duration::from_secs(20_000));
         let times = histogram.snapshot();
         assert_eq!(times.count(), 100);
-        assert!((times.sum_seconds() - 60.0063).abs() < 1e-9);
+        assert!((times.sum_seconds() - 20_000.006_3).abs() < 1e-9);
         let ms = |times: &HistogramSnapshot, share| {
             times.quantile(share).map(|seconds| seconds * 1000.0)
         };
         assert!(ms(&times, 0.5).is_some_and(|ms| ms > 0.02 && ms < 0.05));
         assert!(ms(&times, 0.95).is_some_and(|ms| ms > 0.2 && ms < 0.4));
-        // A quantile above the largest bucket bound, 26.2144 s, is reported as that bound.
-        assert_eq!(times.quantile(1.0), Some(26.2144));
+        // A quantile above the largest bucket bound is reported as that bound.
+        assert_eq!(times.quantile(1.0), Some(13_421.772_8));
         assert!(ms(&times.since(&before), 0.5).is_some_and(|ms| ms > 0.2));
-        assert_eq!(times.buckets().last(), Some((26.2144, 99)));
+        assert_eq!(times.buckets().last(), Some((13_421.772_8, 99)));
     }
 }

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 
 pub use denials::{DenialReason, Denials};
-pub use histogram::{BUCKETS, Histogram, HistogramSnapshot, MAX_QUANTILE_MS};
+pub use histogram::{Histogram, HistogramSnapshot, MAX_QUANTILE_MS};
 pub use incidents::{
     Incident, IncidentLog, IncidentRecord, MAX_RECENT_INCIDENTS, MAX_STREAK_GAP, Recipient, Source,
 };

@@ -3,6 +3,9 @@
 use dunlin_metrics::HistogramSnapshot;
 use prometheus::proto::{self, Bucket, LabelPair, Metric, MetricFamily, MetricType};
 
+/// Number of buckets that most histograms export. The last one ends at 26 s.
+const SHORT_BUCKETS: usize = 20;
+
 /// Builds a Prometheus metric family. `name` is the name of the metric without the prefix `dunlin_`.
 pub fn metric_family(
     kind: MetricType,
@@ -38,8 +41,21 @@ pub fn labelled_metric(kind: MetricType, value: f64, labels: &[(&str, &str)]) ->
     metric
 }
 
-/// Builds a Prometheus histogram with labels.
+/// Builds a Prometheus histogram with labels, and with buckets up to 26 s.
 pub fn histogram_metric(times: &HistogramSnapshot, labels: &[(&str, &str)]) -> Metric {
+    histogram_with_buckets(times, SHORT_BUCKETS, labels)
+}
+
+/// Builds a Prometheus histogram with labels and all buckets, for durations that may reach hours.
+pub fn long_histogram_metric(times: &HistogramSnapshot, labels: &[(&str, &str)]) -> Metric {
+    histogram_with_buckets(times, usize::MAX, labels)
+}
+
+fn histogram_with_buckets(
+    times: &HistogramSnapshot,
+    max_buckets: usize,
+    labels: &[(&str, &str)],
+) -> Metric {
     let bucket = |(bound, count)| {
         let mut bucket = Bucket::default();
         bucket.set_upper_bound(bound);
@@ -47,7 +63,7 @@ pub fn histogram_metric(times: &HistogramSnapshot, labels: &[(&str, &str)]) -> M
         bucket
     };
     let mut histogram = proto::Histogram::default();
-    histogram.set_bucket(times.buckets().map(bucket).collect());
+    histogram.set_bucket(times.buckets().take(max_buckets).map(bucket).collect());
     histogram.set_sample_count(times.count());
     histogram.set_sample_sum(times.sum_seconds());
     let mut metric = Metric::default();

@@ -69,8 +69,8 @@ async function showInvisibleCharacters(page) {
 }
 
 async function formatDelays(page) {
-  const texts = await page.call(async () => [0.256, 850.4, 1500, 26_214.4, 30_000].map((await import("./history.js")).delay));
-  assert.deepEqual(texts.map((text) => text.replaceAll("\u00a0", " ")), ["0.26 ms", "850 ms", "1.5 s", "over 26 s", "30 s"]);
+  const texts = await page.call(async () => [0.256, 850.4, 1500, 1_140_000, 13_421_773, 18_000_000].map((await import("./history.js")).delay));
+  assert.deepEqual(texts.map((text) => text.replaceAll("\u00a0", " ")), ["0.26 ms", "850 ms", "1.5 s", "19 min", "over 3.7 h", "5 h"]);
 }
 
 async function disconnectDots(page) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dunlin_data_dir::storage::Storage;
 use dunlin_metrics::{DisconnectReason, Timing};
-use dunlin_text::prometheus::{histogram_metric, metric_family};
+use dunlin_text::prometheus::{histogram_metric, long_histogram_metric, metric_family};
 use dunlin_text::timestamps::unix_seconds;
 use prometheus::proto::{MetricFamily, MetricType};
 
@@ -29,7 +29,7 @@ fn latency_families(admin: &Admin) -> Vec<MetricFamily> {
     ];
     let deliveries = deliveries.map(|(publisher, timing)| {
         let times = metrics.histogram(timing);
-        histogram_metric(&times, &[("publisher", publisher)])
+        long_histogram_metric(&times, &[("publisher", publisher)])
     });
     let mut families = vec![
         histogram(

@@ -19,7 +19,7 @@ const RANGES = { "5 min": "5m", "1 h": "1h", "6 h": "6h", "24 h": "24h" };
 /** Maximum number of outages that are listed below the charts. The charts mark all of them. */
 const MAX_LISTED = 3;
 /** Upper bound of the broker's last latency bucket in milliseconds. Longer delays are reported as this value. */
-const MAX_DELAY = 26_214.4;
+const MAX_DELAY = 13_421_772.8;
 
 /** Label of the selected range. It stays selected while the user visits other pages. */
 let selected = "5 min";
@@ -68,7 +68,9 @@ export function historyCharts(signal, onOutages) {
  * @param {number} milliseconds
  */
 export function delay(milliseconds) {
-  if (Math.abs(milliseconds - MAX_DELAY) < 0.1) return "over\u00a026\u00a0s";
+  if (Math.abs(milliseconds - MAX_DELAY) < 1) return "over\u00a03.7\u00a0h";
+  if (milliseconds >= 3_600_000) return +(milliseconds / 3_600_000).toFixed(1) + "\u00a0h";
+  if (milliseconds >= 120_000) return +(milliseconds / 60_000).toFixed(1) + "\u00a0min";
   return milliseconds < 1000 ? +milliseconds.toFixed(milliseconds < 100 ? 2 : 0) + "\u00a0ms"
     : +(milliseconds / 1000).toFixed(1) + "\u00a0s";
 }

@@ -7,7 +7,7 @@ use dunlin_text::timestamps::{format_utc, unix_millis};
 
 use crate::arguments::ApiOptions;
 use crate::commands::api_client::calls::call_and_show;
-use crate::commands::output::{cell, describe_delay_above_measurable_range, missing_nodes, names};
+use crate::commands::output::{cell, describe_long_delay, missing_nodes, names};
 use crate::commands::table::format_table;
 use crate::error::Result;
 
@@ -77,8 +77,7 @@ fn describe_history(answer: History) -> String {
     let rows = steps.map(|step| {
         let value = |column: &[Option<f64>]| column.get(step).copied().flatten();
         let count = |column| cell(value(column).map(|count| format!("{count:.0}")));
-        let milliseconds =
-            |ms| describe_delay_above_measurable_range(ms).unwrap_or_else(|| format!("{ms:.2}"));
+        let milliseconds = |ms| describe_long_delay(ms).unwrap_or_else(|| format!("{ms:.2}"));
         [
             format_utc(answer.from_at + step as u64 * answer.step_seconds * 1000),
             count(&answer.r#in),

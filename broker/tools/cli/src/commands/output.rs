@@ -118,11 +118,13 @@ pub fn rate_cell(rate: impl Into<Option<f64>>) -> String {
     }
 }
 
-/// Describes a delivery time in milliseconds that is too long for the broker to measure. Returns `None` for shorter
-/// times.
-pub fn describe_delay_above_measurable_range(milliseconds: f64) -> Option<String> {
-    // Allows 0.1 ms of tolerance, because the history stores `MAX_QUANTILE_MS` with less precision.
-    (milliseconds > MAX_QUANTILE_MS - 0.1).then(|| format!("over {:.0} s", MAX_QUANTILE_MS / 1e3))
+/// Describes a delivery time in milliseconds with a larger unit, such as `19 min`. Returns `None` for less than 10 s.
+pub fn describe_long_delay(milliseconds: f64) -> Option<String> {
+    // Allows 1 ms of tolerance, because the history stores `MAX_QUANTILE_MS` with less precision.
+    if milliseconds > MAX_QUANTILE_MS - 1.0 {
+        return Some(format!("over {:.1} h", MAX_QUANTILE_MS / 3.6e6));
+    }
+    (milliseconds >= 10_000.0).then(|| age((milliseconds / 1e3) as u64))
 }
 
 /// Formats a list of names.

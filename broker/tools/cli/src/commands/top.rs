@@ -7,9 +7,7 @@ use dunlin_api::overview::{BrokerEvent, BusyClient, EVENTS, Sample, Summary};
 
 use super::api_client::ApiClient;
 use super::live::follow;
-use super::output::{
-    cell, describe_delay_above_measurable_range, node_state_cell, print, rate_cell,
-};
+use super::output::{cell, describe_long_delay, node_state_cell, print, rate_cell};
 use super::screen::{Screen, wrap};
 use super::table::{format_table, shorten};
 use crate::arguments::ApiOptions;
@@ -91,8 +89,8 @@ fn format_traffic(figures: &Sample) -> String {
 
 fn format_latency(figures: &Sample) -> Option<String> {
     let (median, p99) = (figures.p50_ms?, figures.p99_ms?);
-    let [median, p99] = [median, p99]
-        .map(|ms| describe_delay_above_measurable_range(ms).unwrap_or_else(|| format!("{ms} ms")));
+    let [median, p99] =
+        [median, p99].map(|ms| describe_long_delay(ms).unwrap_or_else(|| format!("{ms} ms")));
     Some(format!(
         "{median} median latency, {p99} at the 99th percentile"
     ))
@@ -168,11 +166,11 @@ mod tests {
 
     #[test]
     fn the_last_latency_bucket_has_no_upper_bound() {
-        let figures = json!({ "p50_ms": 26_000.0, "p99_ms": 26_214.4 });
+        let figures = json!({ "p50_ms": 1_140_000.0, "p99_ms": 13_421_772.8 });
         let text = format_latency(&parse(&figures).expect("figures"));
         assert_eq!(
             text.as_deref(),
-            Some("26000 ms median latency, over 26 s at the 99th percentile")
+            Some("19 min median latency, over 3.7 h at the 99th percentile")
         );
     }
 
