@@ -53,14 +53,13 @@ fn latencies_are_measured() {
         subscriber.expect_message("a", b"x");
     }
     assert_eq!(daemon.metric("acknowledgement_seconds_count"), 3);
-    let here = "delivery_seconds_count{publisher=\"here\"}";
-    assert_eq!(daemon.metric(here), 3);
-    // At QoS 0, the broker measures the delivery time of the first message, and then of every 16th.
+    let here = "delivery_seconds_count{publisher=\"here\",recipient=\"subscriber\"}";
+    daemon.expect_metric(here, 3);
     for _ in 0..17 {
         publisher.publish("a", b"x", Qos::AtMostOnce);
         subscriber.expect_message("a", b"x");
     }
-    assert_eq!(daemon.metric(here), 5);
+    assert_eq!(daemon.metric(here), 20);
     assert_eq!(daemon.metric("authentication_seconds_count"), 2);
     let begin = Instant::now();
     loop {
@@ -113,7 +112,7 @@ fn system_topics_continue_after_a_reload() {
 }
 
 #[test]
-fn time_in_the_queue_of_an_offline_client_is_not_measured() {
+fn time_in_the_queue_of_an_offline_client_is_measured_separately() {
     let daemon = Daemon::with("");
     let properties = properties(&[Property::SessionExpiryInterval(300)]);
     let connect = Connect {
@@ -130,10 +129,30 @@ fn time_in_the_queue_of_an_offline_client_is_not_measured() {
     let mut subscriber = daemon.client_with(&connect);
     subscriber.expect_message("a", b"x");
     assert_eq!(daemon.metric("publishes_sent_total"), 1);
-    assert_eq!(
-        daemon.metric("delivery_seconds_count{publisher=\"here\"}"),
-        0
-    );
+    let count = |recipient: &str| {
+        format!("delivery_seconds_count{{publisher=\"here\",recipient=\"{recipient}\"}}")
+    };
+    daemon.expect_metric(&count("offline_session"), 1);
+    assert_eq!(daemon.metric(&count("subscriber")), 0);
+}
+
+#[test]
+fn the_history_of_a_stream_does_not_count_for_delivery_times() {
+    let daemon = Daemon::with("streams = [{ name = \"log\", topics = [\"a\"] }]\n");
+    // Timestamps have whole milliseconds, so the messages keep some distance from the subscription.
+    let pause = || std::thread::sleep(Duration::from_millis(10));
+    let mut publisher = daemon.client("publisher");
+    publisher.publish("a", b"old", Qos::AtLeastOnce);
+    pause();
+    let mut reader = daemon.client("reader");
+    reader.subscribe("$stream/log@earliest", Qos::AtLeastOnce);
+    pause();
+    publisher.publish("a", b"new", Qos::AtLeastOnce);
+    reader.expect_message("a", b"old");
+    reader.expect_message("a", b"new");
+    reader.ping();
+    let count = "delivery_seconds_count{publisher=\"here\",recipient=\"stream\"}";
+    assert_eq!(daemon.metric(count), 1);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Declared queues and streams. A single one stays on the first node of a cluster, which starts before the others.
 
+mod latency;
 mod operations;
 mod partitions;
 mod streams;

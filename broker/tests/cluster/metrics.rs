@@ -149,8 +149,8 @@ fn metrics_cover_the_cluster_and_messages_from_other_nodes() {
     let mut publisher = nodes[0].client("publisher");
     publisher.publish("a", b"x", Qos::AtLeastOnce);
     subscriber.expect_message("a", b"x");
-    let from_node = "delivery_seconds_count{publisher=\"node\"}";
-    assert_eq!(nodes[1].metric(from_node), 1);
+    let from_node = "delivery_seconds_count{publisher=\"node\",recipient=\"subscriber\"}";
+    nodes[1].expect_metric(from_node, 1);
     assert_eq!(nodes[0].metric(from_node), 0);
 
     let (_, scraped) = nodes[0].http("GET", "/metrics", "");

@@ -6,12 +6,13 @@
 //!
 //! [`IncidentLog`] logs a refused client or dropped message once, and then the number of repetitions every minute.
 //!
-//! [`Timing`] lists the measured latencies. Measuring messages doesn't read the clock each time: whenever a worker
-//! starts to process a connection, it passes the current time to [`WorkerCounters::begin_turn`].
+//! [`Timing`] and [`DeliveryPath`] list the measured latencies. Measuring messages doesn't read the clock each time:
+//! whenever a worker starts to process a connection, it passes the current time to [`WorkerCounters::begin_turn`].
 //!
 //! This crate doesn't export metrics; the server formats them for Prometheus.
 #![forbid(unsafe_code)]
 
+mod delivery;
 mod denials;
 mod histogram;
 mod incidents;
@@ -23,6 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 
+pub use delivery::{DeliveryPath, RecipientKind};
 pub use denials::{DenialReason, Denials};
 pub use histogram::{Histogram, HistogramSnapshot, MAX_QUANTILE_MS};
 pub use incidents::{
@@ -127,11 +129,6 @@ counters! {
 /// Latencies measured by worker threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timing {
-    /// Time from reading a PUBLISH to writing it to a subscriber that was connected when the message arrived.
-    Delivery,
-    /// Time from the sending of a message by another node to writing it to a subscriber. The time between the nodes is
-    /// estimated as half of their round-trip time.
-    DeliveryFromNode,
     /// Time from reading a PUBLISH to sending PUBACK or PUBREC.
     Acknowledgement,
     /// Time to authenticate a client, without waiting for the client during enhanced authentication.
@@ -145,6 +142,8 @@ const TIMINGS: usize = Timing::Authentication as usize + 1;
 pub struct WorkerCounters {
     counts: Vec<AtomicU64>,
     timings: [Histogram; TIMINGS],
+    /// Delivery times by [`DeliveryPath::from_node`] and [`DeliveryPath::recipient`].
+    deliveries: [[Histogram; RecipientKind::ALL.len()]; 2],
     disconnects: Vec<SingleWriterCounter>,
     // Locked when a login is refused and when metrics are read.
     denials: Mutex<Denials>,
@@ -169,6 +168,7 @@ impl WorkerCounters {
         WorkerCounters {
             counts: Counter::ALL.iter().map(|_| AtomicU64::new(0)).collect(),
             timings: Default::default(),
+            deliveries: Default::default(),
             disconnects: DisconnectReason::ALL
                 .iter()
                 .map(|_| SingleWriterCounter::default())
@@ -218,6 +218,16 @@ impl WorkerCounters {
     pub fn record_since(&self, timing: Timing, since_us: u64, times: u64) {
         let us = self.turn_start_us().saturating_sub(since_us);
         self.timings[timing as usize].record(us, times);
+    }
+
+    /// Records `times` deliveries that took `us` microseconds each. Only the worker thread that owns these counters may
+    /// call this.
+    pub fn record_delivery(&self, path: DeliveryPath, us: u64, times: u64) {
+        self.delivery_times(path).record(us, times);
+    }
+
+    fn delivery_times(&self, path: DeliveryPath) -> &Histogram {
+        &self.deliveries[usize::from(path.from_node)][path.recipient as usize]
     }
 
     /// Counts a closed connection by its reason. Only the worker thread that owns these counters may call this.
@@ -272,9 +282,21 @@ impl Registry {
 
     /// Returns the histogram of a latency, summed over all workers.
     pub fn histogram(&self, timing: Timing) -> HistogramSnapshot {
+        self.sum_histograms(|counters| counters.timings[timing as usize].snapshot())
+    }
+
+    /// Returns the histogram of the delivery times on a path, summed over all workers.
+    pub fn delivery_times(&self, path: DeliveryPath) -> HistogramSnapshot {
+        self.sum_histograms(|counters| counters.delivery_times(path).snapshot())
+    }
+
+    fn sum_histograms(
+        &self,
+        snapshot: impl Fn(&WorkerCounters) -> HistogramSnapshot,
+    ) -> HistogramSnapshot {
         let mut total = HistogramSnapshot::default();
         for counters in &*self.workers.lock() {
-            total += &counters.timings[timing as usize].snapshot();
+            total += &snapshot(counters);
         }
         total
     }
@@ -342,12 +364,12 @@ mod tests {
         let registry = Registry::default();
         let (first, second) = (registry.register_thread(), registry.register_thread());
         first.begin_turn(1000);
-        first.record_since(Timing::Delivery, 900, 2);
+        first.record_since(Timing::Authentication, 900, 2);
         second.begin_turn(500);
         // The start time comes from another thread and may be later than this thread's time. The latency then counts as
         // 0.
-        second.record_since(Timing::Delivery, 600, 1);
-        let times = registry.histogram(Timing::Delivery);
+        second.record_since(Timing::Authentication, 600, 1);
+        let times = registry.histogram(Timing::Authentication);
         assert_eq!((times.count(), times.sum_seconds()), (3, 0.0002));
         assert_eq!(registry.histogram(Timing::Acknowledgement).count(), 0);
 

@@ -36,6 +36,11 @@ impl SessionId {
     pub const fn number(self) -> u64 {
         self.0 & SEQUENCE_MAX
     }
+
+    /// Returns whether this is the ID of a publisher in a message from another cluster node.
+    pub const fn is_on_other_node(self) -> bool {
+        self.0 >> SEQUENCE_BITS == u16::MAX as u64
+    }
 }
 
 impl fmt::Display for SessionId {

@@ -316,7 +316,11 @@ impl Outbound {
     /// Processes a PUBACK if it is for the oldest message, the store doesn't have this message, and no message waits
     /// for retransmission. Returns `false`, and has no effect, if [`Outbound::puback`] is needed.
     #[inline(always)]
-    pub(crate) fn try_puback_oldest(&mut self, packet_id: PacketId) -> bool {
+    pub(crate) fn try_puback_oldest(
+        &mut self,
+        packet_id: PacketId,
+        on_accepted: impl FnOnce(&Delivery),
+    ) -> bool {
         let is_simple = |oldest: &Inflight| {
             oldest.packet_id() == packet_id
                 && matches!(&oldest.delivery, Some(it) if it.qos == Qos::AtLeastOnce && !it.stored)
@@ -324,8 +328,8 @@ impl Outbound {
         let messages = &self.inflight.messages;
         let is_possible =
             usize::from(self.sent) == messages.len() && messages.front().is_some_and(is_simple);
-        if is_possible {
-            self.finish(0);
+        if is_possible && let Some(delivery) = self.finish(0) {
+            on_accepted(&delivery);
         }
         is_possible
     }
@@ -338,6 +342,7 @@ impl Outbound {
         packet_id: PacketId,
         version: Version,
         out: &mut Vec<u8>,
+        on_accepted: impl FnOnce(&Delivery),
     ) -> bool {
         if usize::from(self.sent) != self.inflight.messages.len() {
             return false;
@@ -352,6 +357,7 @@ impl Outbound {
             return false;
         };
         self.bytes -= memory_bytes(&delivery);
+        on_accepted(&delivery);
         encode_ack(
             AckKind::Pubrel,
             packet_id,

@@ -4,6 +4,7 @@ mod burst;
 pub(crate) mod consuming;
 pub(crate) mod feeds;
 mod filter;
+mod latency;
 pub(crate) mod node_refusals;
 pub(crate) mod releases;
 mod retransmission;
@@ -15,12 +16,12 @@ use std::num::NonZeroU32;
 
 use dunlin_auth::Decision;
 use dunlin_codec::Qos;
-use dunlin_metrics::{Counter, Timing};
+use dunlin_metrics::Counter;
 use dunlin_queues::Start;
 use dunlin_router::{
     CLOCK_CHECK_INTERVAL, CheckScope, RETAINED_TOPICS_PER_STEP, ScanOutcome, report_expired,
 };
-use dunlin_session::{Arrival, Delivery, SendOutcome};
+use dunlin_session::{Delivery, SendOutcome};
 use dunlin_time::Monotonic;
 
 use crate::client::Client;
@@ -38,8 +39,8 @@ const RECHECK_SECONDS: u32 = 10;
 
 /// Client as a subscriber, which receives the messages in its session's queue.
 pub(crate) struct Subscriber {
-    /// Time at which the client was accepted, in microseconds of the process clock. Messages that arrived earlier were
-    /// queued for the client and don't count for latency metrics.
+    /// Time at which the client was accepted, in microseconds of the process clock. For latency metrics, earlier
+    /// messages have waited for an offline client.
     connected_at_us: u64,
     /// Time until which delivery is paused for the reason in `wait`.
     wait_until: Monotonic,
@@ -51,6 +52,9 @@ pub(crate) struct Subscriber {
     recheck_until: Option<NonZeroU32>,
     /// Whether there may be new subscriptions whose retained messages haven't been queued yet.
     pub may_have_retained: bool,
+    /// Whether the session may have retained messages that are older than their subscription. They look like new ones for
+    /// Retain As Published, so no delivery with the RETAIN flag counts for latency metrics meanwhile.
+    may_hold_old_retained: bool,
     /// Reason why messages wait, at most until `wait_until`. The two are separate fields, because one `Option` of both would
     /// enlarge each connection.
     wait: Option<Wait>,
@@ -91,6 +95,7 @@ impl Subscriber {
             // The session's previous connection may have ended before all retained messages for its subscriptions were
             // queued.
             may_have_retained: true,
+            may_hold_old_retained: true,
             wait: None,
         }
     }
@@ -183,6 +188,9 @@ impl Subscriber {
             }
             // If the queue is empty, the connection is woken by the next message.
             if sent == 0 || !taken.has_deliveries && !check_all && self.wait.is_none() {
+                if self.may_hold_old_retained {
+                    self.check_old_retained_are_delivered(client);
+                }
                 return DeliverOutcome::Done;
             }
         }
@@ -260,19 +268,6 @@ impl Subscriber {
         }
     }
 
-    #[inline]
-    fn record_latency(&self, turn: &Turn<'_, '_>, arrival: Option<Arrival>, samples: u64) {
-        if let Some(arrival) = arrival.filter(|arrival| arrival.at_us >= self.connected_at_us) {
-            let timing = if arrival.from_node {
-                Timing::DeliveryFromNode
-            } else {
-                Timing::Delivery
-            };
-            let counters = &turn.worker.counters;
-            counters.record_since(timing, arrival.at_us, samples);
-        }
-    }
-
     fn send(
         &mut self,
         client: &mut Client,
@@ -289,17 +284,20 @@ impl Subscriber {
         if delivery.message.is_held_until_durable() {
             hold_until_packet_id_is_durable(turn);
         }
-        // Retained messages may be old, so they don't count for latency metrics.
-        let arrival = if delivery.retain {
-            None
-        } else {
-            delivery.message.arrival()
+        // Other deliveries are measured when the client acknowledges them.
+        let measurement = match delivery.qos {
+            Qos::AtMostOnce => self.sample(turn.worker, client.kind, &delivery),
+            Qos::AtLeastOnce | Qos::ExactlyOnce => None,
         };
         let for_node = client.is_node().then(|| delivery.message.clone());
         let sent = writing::write(client, output, turn, delivery);
         let counters = &turn.worker.counters;
         match sent {
-            SendOutcome::Sent => self.record_latency(turn, arrival, 1),
+            SendOutcome::Sent => {
+                if let Some(measurement) = measurement {
+                    turn.worker.delivery_meter.finish(measurement);
+                }
+            }
             SendOutcome::Expired => report_expired(&client.session, None, counters),
             SendOutcome::TooLarge => match for_node {
                 Some(message) => {

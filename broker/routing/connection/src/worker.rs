@@ -2,6 +2,7 @@
 
 pub(crate) mod budget;
 pub(crate) mod commit_waiters;
+pub(crate) mod delivery_meter;
 pub(crate) mod large_payloads;
 mod plugin_scheduler;
 pub(crate) mod release_conditions;
@@ -32,6 +33,7 @@ use crate::session_locator::SessionLocator;
 use crate::spans::SpanBuffer;
 use crate::worker::budget::WorkBudget;
 use crate::worker::commit_waiters::CommitWaiters;
+use crate::worker::delivery_meter::DeliveryMeter;
 use crate::worker::plugin_scheduler::PluginScheduler;
 use crate::worker::samples::{SampleBatch, TopicSamples};
 use crate::worker::timer::Timers;
@@ -82,6 +84,7 @@ pub struct Worker {
     pub(crate) plugins: PluginScheduler,
     pub(crate) write_batch: WriteBatch,
     pub(crate) commits: CommitWaiters,
+    pub(crate) delivery_meter: DeliveryMeter,
     /// Buffer for reading from sockets.
     pub(crate) input: RefCell<Box<[u8]>>,
     /// Buffer into which packets for a client are encoded, used by one connection at a time.
@@ -118,6 +121,7 @@ impl Worker {
             clock,
             burst_limits: dispatch.burst_limits(),
             dispatch: RefCell::new(dispatch),
+            delivery_meter: DeliveryMeter::new(clock, counters.clone()),
             router,
             counters,
             session_locator,

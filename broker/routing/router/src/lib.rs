@@ -113,7 +113,6 @@ pub use publication::{Origin, Publication, Published, Sender};
 pub use publish::burst::PublishedBurst;
 pub use publish::delay::{Delayed, Obstacle};
 pub use publish::dispatch::Dispatch;
-pub use publish::fan_out::LATENCY_SAMPLE_INTERVAL;
 pub use publish::plan::RetainedPlan;
 pub use publish::routing_plan::{
     NodeDelivery, NodeDeliveryState, PlannedGroup, PlannedSession, QueueState, RoutingPlan,

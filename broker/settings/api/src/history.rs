@@ -59,7 +59,7 @@ responses! {
         pub out: Vec<Option<f64>>,
         /// Mean number of connected clients.
         pub clients: Vec<Option<f64>>,
-        /// Median delivery time of the slowest node.
+        /// Median delivery time of the slowest node and kind of recipient.
         pub p50_ms: Vec<Option<f64>>,
         /// Highest 99th percentile of the delivery time.
         pub p99_ms: Vec<Option<f64>>,

@@ -136,9 +136,9 @@ responses! {
         pub out: Vec<f64>,
         /// Number of connected clients.
         pub clients: Vec<u64>,
-        /// Median delivery time of the slowest node; null if no delivery was measured.
+        /// Median delivery time of the slowest node and kind of recipient; null if no delivery was measured.
         pub p50_ms: Vec<Option<f64>>,
-        /// 99th percentile of the delivery time of the slowest node.
+        /// 99th percentile of the delivery time of the slowest node and kind of recipient.
         pub p99_ms: Vec<Option<f64>>,
     }
 
@@ -153,9 +153,9 @@ responses! {
         pub out: f64,
         /// Number of connected clients.
         pub clients: u64,
-        /// Median delivery time of the slowest node; null if no delivery was measured.
+        /// Median delivery time of the slowest node and kind of recipient; null if no delivery was measured.
         pub p50_ms: Option<f64>,
-        /// 99th percentile of the delivery time of the slowest node.
+        /// 99th percentile of the delivery time of the slowest node and kind of recipient.
         pub p99_ms: Option<f64>,
     }
 }

@@ -8,7 +8,9 @@ use std::time::SystemTime;
 
 use dunlin_api::overview::{BrokerEvent, Figures, Sample};
 use dunlin_data_dir::backup::BackupSchedule;
-use dunlin_metrics::{Counter, DROP_COUNTERS, HistogramSnapshot, Registry, Timing};
+use dunlin_metrics::{
+    Counter, DROP_COUNTERS, DeliveryPath, HistogramSnapshot, RecipientKind, Registry,
+};
 use dunlin_text::timestamps::unix_millis;
 use dunlin_time::Monotonic;
 use tokio::sync::broadcast;
@@ -24,6 +26,13 @@ use super::trends::Trends;
 const MAX_SAMPLES: usize = 300;
 /// Maximum number of events that wait for an open dashboard. If it reads too slowly, it loses the oldest events.
 const MAX_LAG: usize = 64;
+/// Recipients whose delivery times are shown. Those of offline sessions only tell how long their clients were away.
+const TIMED_RECIPIENTS: [RecipientKind; 4] = [
+    RecipientKind::Subscriber,
+    RecipientKind::Queue,
+    RecipientKind::Stream,
+    RecipientKind::Bridge,
+];
 
 /// Statistics of the last five minutes, and a channel that broadcasts new ones to open dashboards.
 #[derive(Default)]
@@ -69,7 +78,7 @@ pub struct Counts {
     at: Instant,
     received: u64,
     sent: u64,
-    deliveries: HistogramSnapshot,
+    deliveries: [HistogramSnapshot; TIMED_RECIPIENTS.len()],
 }
 
 impl Default for Events {
@@ -152,8 +161,17 @@ impl LiveStats {
 impl Counts {
     /// Reads the current values.
     pub fn of(metrics: &Registry) -> Self {
-        let mut deliveries = metrics.histogram(Timing::Delivery);
-        deliveries += &metrics.histogram(Timing::DeliveryFromNode);
+        let deliveries = TIMED_RECIPIENTS.map(|recipient| {
+            let times = |from_node| {
+                metrics.delivery_times(DeliveryPath {
+                    from_node,
+                    recipient,
+                })
+            };
+            let mut both = times(false);
+            both += &times(true);
+            both
+        });
         Counts {
             at: Instant::now(),
             received: metrics.total(Counter::PublishesReceived),
@@ -166,9 +184,11 @@ impl Counts {
         let seconds = (self.at - before.at).as_secs_f64().max(0.001);
         let rate = |now: u64, before: u64| (now.saturating_sub(before) as f64 / seconds).round();
         let opened = metrics.total(Counter::ConnectionsOpened);
-        let deliveries = self.deliveries.since(&before.deliveries);
-        let milliseconds_of = |share| {
-            let seconds = deliveries.quantile(share)?;
+        // The slowest kind of recipient counts, so that many fast subscribers don't hide a queue that is far behind.
+        let milliseconds_of = |share: f64| {
+            let pairs = self.deliveries.iter().zip(&before.deliveries);
+            let quantiles = pairs.filter_map(|(now, before)| now.since(before).quantile(share));
+            let seconds = quantiles.reduce(f64::max)?;
             Some((seconds * 1e5).round() / 100.0)
         };
         Sample {
@@ -197,4 +217,33 @@ fn to_point(sample: Sample) -> Point {
 /// Converts milliseconds since 1970 to whole days since 1970.
 fn day(milliseconds: u64) -> u64 {
     milliseconds / (24 * 60 * 60 * 1000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delivery_times_are_those_of_the_slowest_recipients_that_were_online() {
+        let metrics = Registry::default();
+        let counters = metrics.register_thread();
+        let before = Counts::of(&metrics);
+        for (recipient, ms, times) in [
+            (RecipientKind::Subscriber, 3, 10_000),
+            (RecipientKind::Queue, 19 * 60_000, 5),
+            (RecipientKind::OfflineSession, 120 * 60_000, 5),
+        ] {
+            let path = DeliveryPath {
+                from_node: true,
+                recipient,
+            };
+            counters.record_delivery(path, ms * 1000, times);
+        }
+        let sample = Counts::of(&metrics).since(&before, &metrics);
+        for ms in [sample.p50_ms, sample.p99_ms] {
+            // The bucket for 19 minutes ranges from 14 to 28.
+            let minutes = ms.unwrap() / 60_000.0;
+            assert!((14.0..28.0).contains(&minutes), "{minutes}");
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dunlin_data_dir::storage::Storage;
-use dunlin_metrics::{DisconnectReason, Timing};
+use dunlin_metrics::{DeliveryPath, DisconnectReason, RecipientKind, Timing};
 use dunlin_text::prometheus::{histogram_metric, long_histogram_metric, metric_family};
 use dunlin_text::timestamps::unix_seconds;
 use prometheus::proto::{MetricFamily, MetricType};
@@ -23,20 +23,22 @@ fn latency_families(admin: &Admin) -> Vec<MetricFamily> {
     let metrics = admin.router.metrics();
     let histogram = |name, help, metrics| metric_family(MetricType::HISTOGRAM, name, help, metrics);
     let one = |timing| vec![histogram_metric(&metrics.histogram(timing), &[])];
-    let deliveries = [
-        ("here", Timing::Delivery),
-        ("node", Timing::DeliveryFromNode),
-    ];
-    let deliveries = deliveries.map(|(publisher, timing)| {
-        let times = metrics.histogram(timing);
-        long_histogram_metric(&times, &[("publisher", publisher)])
+    let deliveries = [("here", false), ("node", true)].map(|(publisher, from_node)| {
+        RecipientKind::ALL.map(|recipient| {
+            let times = metrics.delivery_times(DeliveryPath {
+                from_node,
+                recipient,
+            });
+            let labels = [("publisher", publisher), ("recipient", recipient.name())];
+            long_histogram_metric(&times, &labels)
+        })
     });
     let mut families = vec![
         histogram(
             "delivery_seconds",
-            "Time from reading a PUBLISH to writing it to a connected subscriber. At QoS 0, one in 16 is measured. \
-             The publisher is connected here, or to another node.",
-            deliveries.into(),
+            "Time from accepting a message to its recipient's acknowledgement, or to writing it at QoS 0, including \
+             queues and other nodes. Estimated from a sample under load.",
+            deliveries.into_iter().flatten().collect(),
         ),
         histogram(
             "acknowledgement_seconds",

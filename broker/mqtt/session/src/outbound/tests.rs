@@ -417,9 +417,9 @@ fn the_shortcuts_for_qos_2_leave_unusual_acknowledgements_alone() {
     let mut out = Vec::new();
     assert!(!outbound.try_pubcomp_oldest(id(1)));
     for unusual in [2, 3, 4] {
-        assert!(!outbound.try_pubrec(id(unusual), Version::Mqtt311, &mut out));
+        assert!(!outbound.try_pubrec(id(unusual), Version::Mqtt311, &mut out, |_| {}));
     }
-    assert!(outbound.try_pubrec(id(1), Version::Mqtt311, &mut out));
+    assert!(outbound.try_pubrec(id(1), Version::Mqtt311, &mut out, |_| {}));
     assert_eq!(out, [0x62, 2, 0, 1]);
 
     let mut reconnected = outbound.clone();

@@ -102,8 +102,12 @@ impl Delivery {
                 provenance: &[],
                 payload,
             };
+            let message = Message::new(parts, scratch);
+            if let Some(arrival) = self.message.arrival() {
+                message.set_arrival(arrival);
+            }
             Delivery {
-                message: Message::new(parts, scratch),
+                message,
                 ..self.clone()
             }
         };

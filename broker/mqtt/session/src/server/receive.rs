@@ -164,12 +164,19 @@ impl Server {
 
     /// Processes the PUBACK packets at the start of `bytes` for which the caller has nothing to do: those that arrive
     /// in order, for messages that aren't stored. Returns their number. Each packet is [`AckKind::SHORT_BYTES`] long.
+    /// Calls `on_accepted` with each acknowledged message.
     #[inline]
-    pub fn receive_plain_pubacks(&mut self, now: Now, bytes: &[u8]) -> usize {
+    pub fn receive_plain_pubacks(
+        &mut self,
+        now: Now,
+        bytes: &[u8],
+        on_accepted: impl Fn(&Delivery),
+    ) -> usize {
         let packets = short_acks(bytes);
         let count = packets
             .take_while(|(kind, packet_id)| {
-                *kind == AckKind::Puback && self.outbound.try_puback_oldest(*packet_id)
+                *kind == AckKind::Puback
+                    && self.outbound.try_puback_oldest(*packet_id, &on_accepted)
             })
             .count();
         if count > 0 {
@@ -180,14 +187,22 @@ impl Server {
 
     /// Processes the PUBREC, PUBREL and PUBCOMP packets at the start of `bytes` that need no special handling. Returns
     /// their number. Each packet is [`AckKind::SHORT_BYTES`] long. Only for a session that isn't stored, because the
-    /// caller doesn't learn which packet IDs have changed.
-    pub fn receive_plain_qos_2_acks(&mut self, now: Now, bytes: &[u8], out: &mut Vec<u8>) -> usize {
+    /// caller doesn't learn which packet IDs have changed. Calls `on_accepted` with the message of each PUBREC.
+    pub fn receive_plain_qos_2_acks(
+        &mut self,
+        now: Now,
+        bytes: &[u8],
+        out: &mut Vec<u8>,
+        on_accepted: impl Fn(&Delivery),
+    ) -> usize {
         let version = self.version;
         let packets = short_acks(bytes);
         let count = packets
             .take_while(|&(kind, packet_id)| match kind {
                 AckKind::Puback => false,
-                AckKind::Pubrec => self.outbound.try_pubrec(packet_id, version, out),
+                AckKind::Pubrec => self
+                    .outbound
+                    .try_pubrec(packet_id, version, out, &on_accepted),
                 AckKind::Pubrel => {
                     self.inbound.release(packet_id, version, out);
                     true

@@ -35,6 +35,8 @@ pub(crate) struct Consumer {
     /// Messages that were not sent to the client yet. The flow control of the link limits their number.
     pub pending: VecDeque<Item>,
     pub role: Role,
+    /// Time at which the consumer was created, in microseconds of the process clock. A new link doesn't change it.
+    pub opened_at_us: u64,
     description: dunlin_queues::Consumer,
     link: Link,
 }
@@ -128,6 +130,7 @@ impl Consumer {
         (subscription, address): (SubscriptionBuf, Address),
         role: Role,
         first_cursor: Option<Cursor>,
+        opened_at_us: u64,
     ) -> Self {
         let description = dunlin_queues::Consumer {
             client_id: client_id.into(),
@@ -149,6 +152,7 @@ impl Consumer {
             number,
             pending: VecDeque::new(),
             role,
+            opened_at_us,
             description,
         }
     }

@@ -15,6 +15,7 @@ use dunlin_time::Monotonic;
 
 use crate::client::consumer::{Consumer, Role};
 use crate::close_reason::CloseReason;
+use crate::worker::delivery_meter::{DeliveryMeter, Measurement};
 
 /// Maximum number of queues and streams that one client consumes.
 pub(crate) const MAX_CONSUMERS: usize = 64;
@@ -42,6 +43,8 @@ pub(crate) struct UnackedDelivery {
     pub bytes: u32,
     /// Time at which the message was accepted, in milliseconds since 1970.
     pub accepted_ms: Option<u64>,
+    /// Measurement of the delivery time, if the delivery is in the sample. The session no longer has the message.
+    pub measurement: Option<Measurement>,
 }
 
 impl Consumers {
@@ -84,7 +87,13 @@ impl Consumers {
     }
 
     /// Handles the PUBACK for a message, which need not be from a queue or stream.
-    pub fn acknowledge(&mut self, mqtt: &mut Server, packet_id: PacketId, reason: ReasonCode) {
+    pub fn acknowledge(
+        &mut self,
+        mqtt: &mut Server,
+        meter: &DeliveryMeter,
+        packet_id: PacketId,
+        reason: ReasonCode,
+    ) {
         let at = self
             .inflight
             .iter()
@@ -95,6 +104,12 @@ impl Consumers {
         let sent = self.inflight[at];
         self.inflight.remove(at);
         mqtt.restore_send_quota_bytes(sent.bytes);
+        // A rejected message counts when a later attempt succeeds.
+        if let Some(measurement) = sent.measurement
+            && !reason.is_error()
+        {
+            meter.finish(measurement);
+        }
         for other in self
             .list
             .iter_mut()

@@ -65,7 +65,8 @@ impl Client {
     #[inline]
     pub fn record_ack(&mut self, turn: &mut Turn<'_, '_>, outcome: &AckOutcome) {
         if let (Some(consumers), AckOutcome::Finished(finished)) = (&mut self.consumers, outcome) {
-            consumers.acknowledge(&mut self.mqtt, finished.packet_id, finished.reason);
+            let meter = &turn.worker.delivery_meter;
+            consumers.acknowledge(&mut self.mqtt, meter, finished.packet_id, finished.reason);
         }
         match outcome {
             AckOutcome::Nothing => {}

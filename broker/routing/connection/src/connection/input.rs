@@ -10,7 +10,7 @@ use dunlin_codec::{
 use dunlin_metrics::Counter;
 use dunlin_net::ReadinessSource;
 use dunlin_router::{EventDetails, Traffic};
-use dunlin_session::{ClientRequest, Failure};
+use dunlin_session::{ClientRequest, Delivery, Failure};
 use dunlin_topic::TopicName;
 
 use crate::close_reason::{CloseReason, PACKET_SIZE_SETTINGS, decode_failure};
@@ -395,13 +395,17 @@ impl Connection {
     #[inline(always)]
     fn handle_plain_acks(&mut self, turn: &mut Turn<'_, '_>, kind: AckKind, bytes: &[u8]) -> usize {
         let client = &mut self.client;
+        let subscriber = &self.subscriber;
+        let worker = turn.worker;
+        let client_kind = client.kind;
+        let measure = move |delivery: &Delivery| subscriber.measure(worker, client_kind, delivery);
         match kind {
             _ if client.consumers.is_some() => 0,
-            AckKind::Puback => client.mqtt.receive_plain_pubacks(turn.now, bytes),
+            AckKind::Puback => client.mqtt.receive_plain_pubacks(turn.now, bytes, measure),
             _ if client.session.is_stored() => 0,
             _ => client
                 .mqtt
-                .receive_plain_qos_2_acks(turn.now, bytes, turn.out),
+                .receive_plain_qos_2_acks(turn.now, bytes, turn.out, measure),
         }
     }
 
@@ -417,6 +421,8 @@ impl Connection {
         let outcome = client
             .mqtt
             .receive_ack(turn.now, kind, packet_id, reason, turn.out)?;
+        self.subscriber
+            .measure_ack(turn.worker, client.kind, &outcome);
         client.record_ack(turn, &outcome);
         Ok(())
     }
@@ -490,7 +496,10 @@ impl Connection {
         };
         match client.mqtt.receive(turn.now, packet, turn.out)? {
             ClientRequest::Nothing => {}
-            ClientRequest::Acknowledged(outcome) => client.record_ack(turn, &outcome),
+            ClientRequest::Acknowledged(outcome) => {
+                subscriber.measure_ack(turn.worker, client.kind, &outcome);
+                client.record_ack(turn, &outcome);
+            }
             ClientRequest::Publish(incoming) => {
                 publisher.publish(client, turn, incoming, &mut None)?;
             }

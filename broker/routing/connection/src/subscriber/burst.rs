@@ -1,6 +1,5 @@
 //! Delivery of a burst: messages with QoS 0 that share one entry in the queue.
 
-use dunlin_router::LATENCY_SAMPLE_INTERVAL;
 use dunlin_session::{Delivery, write_burst};
 
 use super::Subscriber;
@@ -30,8 +29,7 @@ impl Subscriber {
         if is_sent {
             turn.messages.sent += burst.count as u64;
             turn.messages.sent_bytes += burst.payload_bytes as u64;
-            let samples = burst.count.div_ceil(LATENCY_SAMPLE_INTERVAL.into());
-            self.record_latency(turn, delivery.message.arrival(), samples as u64);
+            self.measure(turn.worker, client.kind, delivery);
         }
         is_sent
     }

@@ -15,6 +15,7 @@ use crate::client::consumers::{Consumers, UnackedDelivery};
 use crate::listener::StreamKey;
 use crate::output::Output;
 use crate::subscriber::feeds::{ACCESS_RETRY_INTERVAL, sync_consumers_with_subscriptions};
+use crate::subscriber::latency::sample_from_feed;
 use crate::subscriber::writing::write;
 use crate::worker::trace_notes::DeliveryNote;
 use crate::worker::turn::Turn;
@@ -201,10 +202,14 @@ fn send_pending(
             trace_delivery(client, turn, consumer, item);
         }
         let accepted_ms = item.message.accepted_ms();
+        let measurement = sample_from_feed(turn.worker, consumer, &item.message);
         consumer.pending.pop_front();
         match sent {
             Some(SendOutcome::Sent) if qos == Qos::AtMostOnce => {
-                consumer.settle(number, Outcome::Accepted)
+                if let Some(measurement) = measurement {
+                    turn.worker.delivery_meter.finish(measurement);
+                }
+                consumer.settle(number, Outcome::Accepted);
             }
             Some(SendOutcome::Sent) => {
                 // If the connection ends, the queue or stream delivers the message again, so the session needs no copy.
@@ -217,6 +222,7 @@ fn send_pending(
                     number,
                     bytes,
                     accepted_ms,
+                    measurement,
                 });
             }
             // Return the message to the queue as `Unreadable`. An expired message needs no outcome of its own, because

@@ -393,7 +393,8 @@ fn open(
     first_cursor: Option<Cursor>,
 ) {
     let identity = (worker.router.next_unique_id(), &*client.session.client_id);
-    let consumer = Consumer::open(&worker.feeds, identity, target, role, first_cursor);
+    let now_us = worker.counters.turn_start_us();
+    let consumer = Consumer::open(&worker.feeds, identity, target, role, first_cursor, now_us);
     client.consumers.get_or_insert_default().list.push(consumer);
 }
 

@@ -115,6 +115,7 @@ impl Subscriber {
         };
         turn.conditions.hold_for_barrier(subscribe.barrier);
         self.may_have_retained = true;
+        self.may_hold_old_retained = true;
         self.queue_retained(client, back_pressure, turn);
         if turn.worker.dispatch.borrow().should_yield() {
             back_pressure.yield_to_others();

@@ -21,7 +21,7 @@ use dunlin_time::{Clock, ManualClock, WallTime};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::spawn_local;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// Store that commits changes when the test calls [`ManualStore::commit`].
 #[derive(Default)]
@@ -170,10 +170,10 @@ impl Broker {
     }
 
     /// Starts a broker that accepts relayed connections, and whose clients can consume `feeds`.
-    pub fn in_cluster(locator: Arc<dyn SessionLocator>, feeds: Feeds) -> Self {
+    pub fn in_cluster(clock: Clock, locator: Arc<dyn SessionLocator>, feeds: Feeds) -> Self {
         let access = AccessPolicy::allow_all();
         let settings = Settings::default();
-        Self::assemble(access, Clock::start(), settings, Some(locator), Some(feeds))
+        Self::assemble(access, clock, settings, Some(locator), Some(feeds))
     }
 
     fn assemble(
@@ -233,6 +233,17 @@ impl Broker {
             context,
             worker,
         }
+    }
+
+    /// Lets the store commit its changes by itself from now on.
+    pub fn commit_continuously(&self) {
+        let store = self.store.clone();
+        spawn_local(async move {
+            loop {
+                store.commit();
+                sleep(Duration::from_millis(1)).await;
+            }
+        });
     }
 
     /// Sets the durability that a message must have before its publisher gets an acknowledgement.

@@ -10,6 +10,7 @@ mod bursts;
 mod closing;
 mod durable;
 mod large_fan_outs;
+mod latency;
 mod lease;
 mod mount_points;
 mod node_refusals;

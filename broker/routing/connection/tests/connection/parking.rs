@@ -2,7 +2,6 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use dunlin_connection::{
     Feeds, LocateError, PreAuthenticated, Relays, SessionLocation, SessionLocator, SessionRequest,
@@ -11,10 +10,11 @@ use dunlin_queues::{
     Catalog, Definition, FeedId, FeedKind, QueueSettings, Settings, SingleNode, supervise,
 };
 use dunlin_router::Partitioning;
+use dunlin_time::Clock;
 use dunlin_topic::SubscriptionBuf;
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::task::{LocalSet, spawn_local, yield_now};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::broker::{Broker, RESPONSE_TIMEOUT, read};
 use crate::{durable, turns};
@@ -52,7 +52,12 @@ impl Relay {
 }
 
 /// Starts a broker that commits by itself, and has a queue for the topic "t".
-async fn broker_with_queue(relays: &Arc<Relays>, feeds: &Feeds, id: &FeedId) -> Broker {
+pub async fn broker_with_queue(
+    clock: Clock,
+    relays: &Arc<Relays>,
+    feeds: &Feeds,
+    id: &FeedId,
+) -> Broker {
     let definition = Definition {
         id: id.clone(),
         topics: vec![SubscriptionBuf::new("t").unwrap()],
@@ -60,18 +65,26 @@ async fn broker_with_queue(relays: &Arc<Relays>, feeds: &Feeds, id: &FeedId) -> 
         partitioning: Partitioning::NONE,
     };
     feeds.declare(Catalog::from([(id.clone(), Arc::new(definition))]));
-    let broker = Broker::in_cluster(Arc::new(LocalSessions(relays.clone())), feeds.clone());
-    let store = broker.store.clone();
-    spawn_local(async move {
-        loop {
-            store.commit();
-            sleep(Duration::from_millis(1)).await;
-        }
-    });
+    let broker = Broker::in_cluster(
+        clock,
+        Arc::new(LocalSessions(relays.clone())),
+        feeds.clone(),
+    );
+    broker.commit_continuously();
     spawn_local(supervise(feeds.clone(), broker.router.clone(), SingleNode));
     let is_open = feeds.wait_until_open(|_| true);
     timeout(RESPONSE_TIMEOUT, is_open).await.unwrap();
     broker
+}
+
+/// Waits until a queue has a consumer. Before that, it would put messages into its backlog.
+pub async fn wait_for_consumer(feeds: &Feeds, queue: &FeedId) {
+    let has_joined = async {
+        while feeds.status(queue).await.unwrap().consumers.is_empty() {
+            yield_now().await;
+        }
+    };
+    timeout(RESPONSE_TIMEOUT, has_joined).await.unwrap();
 }
 
 #[tokio::test]
@@ -80,7 +93,7 @@ async fn a_consumer_with_an_unacknowledged_message_refuses_to_park_at_once() {
         let relays = Arc::new(Relays::new(0));
         let feeds = Feeds::default();
         let queue = FeedId::new(FeedKind::Queue, "q").unwrap();
-        let broker = broker_with_queue(&relays, &feeds, &queue).await;
+        let broker = broker_with_queue(Clock::start(), &relays, &feeds, &queue).await;
         let mut relay = Relay {
             stream: broker.connect_relayed(PreAuthenticated {
                 relay_id: Some(RELAY_ID),
@@ -92,13 +105,7 @@ async fn a_consumer_with_an_unacknowledged_message_refuses_to_park_at_once() {
         relay.exchange(&durable::connect(b'c'), &connack).await;
         let subscribe = b"\x82\x0d\0\x01\0\x08$queue/q\x01";
         relay.exchange(subscribe, &turns::SUBACK).await;
-        // A queue without consumers would put the message into its backlog.
-        let has_joined = async {
-            while feeds.status(&queue).await.unwrap().consumers.is_empty() {
-                yield_now().await;
-            }
-        };
-        timeout(RESPONSE_TIMEOUT, has_joined).await.unwrap();
+        wait_for_consumer(&feeds, &queue).await;
         let mut publisher = broker.client(&turns::connect(b'p')).await;
         let publish = [0x32, 6, 0, 1, b't', 0, 1, b'x'];
         publisher.write_all(&publish).await.unwrap();

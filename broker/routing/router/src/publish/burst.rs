@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use dunlin_codec::{Burst, BurstLimits, Qos};
 use dunlin_metrics::Counter;
-use dunlin_session::{Arrival, Message, MessageParts};
+use dunlin_session::{Message, MessageParts};
 
 use super::fan_out::FanOut;
 use super::plan::{LocalDelivery, Plan};
+use crate::publication::Origin;
 use crate::queues::limits::QueueLimits;
 use crate::queues::outbox::note_outcome;
 use crate::router::Router;
@@ -101,12 +102,14 @@ pub(super) fn queue(
     fan_out: &mut FanOut,
     router: &Router,
     plan: &Plan<'_>,
+    origin: Origin,
     burst: Burst<'_>,
     scratch: &mut Vec<u8>,
 ) -> PublishedBurst {
     if burst.qos == Qos::AtMostOnce {
         let message =
             Message::from_burst(plan.message.publisher, plan.message.topic, burst, scratch);
+        fan_out.record_arrival(&message, origin);
         return queue_as_one(fan_out, router, plan, &message);
     }
     let mut messages = std::mem::take(&mut fan_out.burst_messages);
@@ -118,7 +121,7 @@ pub(super) fn queue(
             },
             scratch,
         );
-        fan_out.record_arrival(&message);
+        fan_out.record_arrival(&message, origin);
         message
     }));
     let published = queue_as_separate_entries(fan_out, router, plan, &mut messages);
@@ -136,10 +139,6 @@ fn queue_as_one(
     message: &Message,
 ) -> PublishedBurst {
     let outbox = &mut fan_out.outbox;
-    message.set_arrival(Arrival {
-        at_us: outbox.counters.turn_start_us(),
-        from_node: false,
-    });
     fan_out.scanned += plan.matches.len();
     let mut published = PublishedBurst::default();
     plan.for_each_local(|local| {

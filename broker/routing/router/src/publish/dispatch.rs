@@ -182,7 +182,7 @@ impl Dispatch {
             None => Message::new(*plan.message, scratch),
             Some(packet) => Message::from_packet(*plan.message, packet, scratch),
         };
-        fan_out.record_arrival(&message);
+        fan_out.record_arrival(&message, origin);
         if scratch.capacity() > MAX_SCRATCH_BYTES {
             *scratch = Vec::new();
         }
@@ -227,7 +227,14 @@ impl Dispatch {
             // Only single messages can wait or be refused.
             return None;
         }
-        Some(burst::queue(fan_out, router, &plan, burst, scratch))
+        Some(burst::queue(
+            fan_out,
+            router,
+            &plan,
+            first.origin,
+            burst,
+            scratch,
+        ))
     }
 
     /// Publishes the messages of a burst like [`Dispatch::publish_from_sender`], but with one lookup. `first` describes
@@ -272,7 +279,7 @@ impl Dispatch {
                 break;
             }
             let message = Message::new(parts, scratch);
-            fan_out.record_arrival(&message);
+            fan_out.record_arrival(&message, origin);
             let earlier_commit = last.commit;
             last = fan_out.execute(router, &message, plan, origin);
             last.commit = last.commit.max(earlier_commit);

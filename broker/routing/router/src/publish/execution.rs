@@ -202,7 +202,6 @@ impl FanOut {
                 (None, Some(message)) => message.clone(),
                 (None, None) => Message::new(*plan.message, &mut Vec::new()),
             };
-            self.record_arrival(&copy);
             self.queue_and_record_for_node(router, &copy, destination, published);
         }
     }

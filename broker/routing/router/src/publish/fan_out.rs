@@ -47,13 +47,7 @@ pub(crate) struct FanOut {
     /// Sequence and range that are recorded together with the stored deliveries of the current message, if another node
     /// has numbered it.
     pub(super) received: Option<(NonZeroU64, ReceivedRange)>,
-    /// Count of QoS 0 messages, modulo [`LATENCY_SAMPLE_INTERVAL`]. A message's latency is measured when the count is
-    /// 1.
-    unsampled: u8,
 }
-
-/// Latency is measured for one in this many QoS 0 messages.
-pub const LATENCY_SAMPLE_INTERVAL: u8 = 16;
 
 impl FanOut {
     pub fn new(
@@ -74,23 +68,15 @@ impl FanOut {
             for_remote_members: Vec::new(),
             burst_messages: Vec::new(),
             received: None,
-            unsampled: 0,
         }
     }
 
-    /// Sets the arrival time of a message, for latency metrics. QoS 0 messages are sampled: only one in
-    /// [`LATENCY_SAMPLE_INTERVAL`] gets a time.
+    /// Sets the arrival time of a message, for latency metrics.
     #[inline]
-    pub fn record_arrival(&mut self, message: &Message) {
-        if message.qos() == Qos::AtMostOnce {
-            self.unsampled = (self.unsampled + 1) % LATENCY_SAMPLE_INTERVAL;
-            if self.unsampled != 1 {
-                return;
-            }
-        }
+    pub fn record_arrival(&self, message: &Message, origin: Origin) {
         message.set_arrival(Arrival {
             at_us: self.outbox.counters.turn_start_us(),
-            from_node: self.is_for_peers,
+            from_node: origin.is_from_other_node(),
         });
     }
 
