@@ -25,6 +25,7 @@ from options import EXTENSIONS, options
 from plugin_images import IMAGE, PLUGIN_IMAGES, plugin_images
 from pods import Pods
 from schema import CHART_KEYS, schema
+from slos import slos
 
 KUBERNETES = ["1.30", "1.33", "1.35", "1.37"]
 # Kinds of custom resources, for which there are no Kubernetes schemas.

@@ -73,6 +73,11 @@ fn dashboard_adds_up_partitions_and_failover_instances() {
     run_case("dashboard");
 }
 
+#[test]
+fn slo_examples_of_the_manual_work() {
+    run_case("slos");
+}
+
 #[cfg(feature = "cluster")]
 #[test]
 fn pods_form_a_cluster() {
