@@ -104,6 +104,8 @@ webhooks = [{{ name = "app", url = "http://{}/", topics = ["t/#"] }}]
         "{rows:?}"
     );
     assert_eq!(values(&scraped, "retained_messages").len(), 1);
+    // The failed node and its instance share one queue.
+    assert_eq!(values(&scrape(other), "cluster_queued_messages").len(), 2);
     // Loaded subscriptions have their own counter, so that the rate of created ones has no spike.
     assert!(parent.metric(&format!("subscriptions_loaded_total{{{label}}}")) > 0);
 

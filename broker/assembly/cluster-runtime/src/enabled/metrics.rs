@@ -1,5 +1,6 @@
 //! Cluster metrics from the perspective of this node.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -326,17 +327,27 @@ fn problem_metrics(view: &ClusterView, troubles: &[ClusterProblem]) -> Vec<Metri
 
 /// Returns metrics of the messages that this node keeps for other nodes.
 async fn node_queue_metrics(view: &ClusterView, node: &Node, router: &Router) -> Vec<MetricFamily> {
-    let mut others: Vec<_> = view.state.members().collect();
-    others.retain(|member| member.node.id != node.id());
-    let counts = others
+    // A failed node and its failover instance have the same store, and so share one queue.
+    let mut stores = BTreeMap::<u16, (&str, Vec<NodeId>)>::new();
+    let others = view
+        .state
+        .members()
+        .filter(|member| member.node.id != node.id());
+    for member in others {
+        let owner = view.state.preferred_owner(member.store).unwrap_or(member);
+        let entry = stores.entry(member.store.get());
+        let (_, members) = entry.or_insert_with(|| (owner.node.name.as_str(), Vec::new()));
+        members.push(member.node.id);
+    }
+    let counts = stores
         .iter()
-        .map(|member| count_unconfirmed(node, router, member.node.id, member.store.get()));
+        .map(|(store, (_, members))| count_unconfirmed(node, router, members, *store));
     let counts = join_all(counts).await;
     let now_us = router.now().monotonic.0 * 1000;
     let now_ms = dunlin_text::timestamps::unix_millis(std::time::SystemTime::now());
     let (mut messages, mut bytes, mut ages) = (vec![], vec![], vec![]);
-    for (member, count) in others.into_iter().zip(counts) {
-        let queue = router.node_queue(member.store.get());
+    for ((store, (name, _)), count) in stores.into_iter().zip(counts) {
+        let queue = router.node_queue(store);
         let size = queue.as_ref().map_or(0, |queue| queue.queue_usage().1);
         let age_us = queue.map_or(0, |queue| {
             // Messages that release 0.2.0 has stored have no acceptance timestamp. The age is then
@@ -352,9 +363,7 @@ async fn node_queue_metrics(view: &ClusterView, node: &Node, router: &Router) ->
                 .or(arrival.map(|at| now_us.saturating_sub(at)))
                 .unwrap_or(0)
         });
-        let metric = |value: f64| -> Metric {
-            labelled_metric(GAUGE, value, &[("node", &member.node.name)])
-        };
+        let metric = |value: f64| -> Metric { labelled_metric(GAUGE, value, &[("node", name)]) };
         messages.push(metric(count as f64));
         bytes.push(metric(size as f64));
         ages.push(metric(age_us as f64 / 1e6));
@@ -381,14 +390,17 @@ async fn node_queue_metrics(view: &ClusterView, node: &Node, router: &Router) ->
     ]
 }
 
-/// Returns the number of messages on the link to the node `to`, and in the queue for its store.
-async fn count_unconfirmed(node: &Node, router: &Router, to: NodeId, store: u16) -> usize {
-    // The link is read first, because its messages can move to the queue.
-    let on_link = node.unconfirmed_messages(to);
+/// Returns the number of messages in the queue for a store, and on the links to the members that have this store.
+async fn count_unconfirmed(node: &Node, router: &Router, members: &[NodeId], store: u16) -> usize {
+    // The links are read first, because their messages can move to the queue.
+    let on_links: usize = members
+        .iter()
+        .map(|id| node.unconfirmed_messages(*id))
+        .sum();
     if let Ok(Some(waiting)) = timeout(COUNT_TIMEOUT, count_waiting(router, store)).await {
-        return on_link + waiting;
+        return on_links + waiting;
     }
     // Without a connection, the session has the messages in flight. Those of a connection that doesn't answer are missing.
     let queue = router.node_queue(store);
-    on_link + queue.map_or(0, |queue| router.pending_messages(&queue.client_id))
+    on_links + queue.map_or(0, |queue| router.pending_messages(&queue.client_id))
 }
