@@ -16,7 +16,8 @@ const WINDOW_SECONDS: usize = 60;
 
 pub fn find(admin: &Admin) -> Vec<Problem> {
     let limits = near_limits(&limit_state::all(admin));
-    let deliveries = slow_deliveries(&admin.live_stats.history().p99_ms);
+    // Queues, streams and remote systems may take seconds by design, and have their own alarms for lag.
+    let deliveries = slow_deliveries(&admin.live_stats.subscriber_p99_ms());
     let problem = |kind, facts: Option<String>| {
         Some(Problem::from_facts(
             kind,
