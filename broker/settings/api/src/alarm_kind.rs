@@ -88,10 +88,10 @@ alarm_kinds! {
     // Cluster
     NodeUnreachable: Critical, Node, 0 min, [Same(DiskStalled), Local(MajorityLost)]
         "A node is down or unreachable"
-        "Start the node, or check the network between the nodes. `dunlin cluster status` shows the error. Remove a node that is lost for good."
+        "Start the node, or check the network between the nodes. `dunlin cluster status` shows the error. While the cluster has a majority, remove a node that is lost for good."
     MajorityLost: Critical, Node, 0 min, []
         "Clients are refused, because too many voters are unreachable"
-        "Start these nodes, or check the network between the nodes. If they are lost for good, use `dunlin cluster recover`."
+        "Start these nodes, or check the network between the nodes. If they are lost for good, stop a remaining node and run `dunlin cluster recover` there."
     ClusterLeader: Critical, Other, 0 min, [Local(MajorityLost), Local(NodeUnreachable)]
         "The cluster has no leader"
         "Check the links between all nodes, and the disks and CPUs of the voters."
@@ -133,7 +133,7 @@ alarm_kinds! {
         "Synchronize the clocks of all machines with NTP."
     ClusterAuthority: Warning, Other, 0 min, []
         "The certificate authority of the cluster must be replaced"
-        "Run `dunlin cluster rotate-ca`."
+        "Run `dunlin cluster rotate-ca` on a voter."
     NodeCertificateExpiring: Warning, Node, 5 min, [Local(MajorityLost), Same(DiskFull)]
         "A node cannot renew its certificate for the cluster"
         "See its log for the error, and check its clock."
@@ -232,7 +232,7 @@ alarm_kinds! {
         "If the clock is wrong, correct it before `clock_grace` ends. Otherwise, sessions and messages expire."
     TenantNotConfigured: Warning, Tenant, 0 min, []
         "A tenant is not configured"
-        "Add it to `tenants` on all nodes, or run `dunlin tenants delete NAME`."
+        "Add it to `tenants` on all nodes, or run `dunlin tenants delete NAME` while all nodes are up."
     PartitionsUnchanged: Warning, Other, 0 min, []
         "A change of partitions was not applied"
         "Undo the change, or follow the steps that `dunlin alarms` shows."
@@ -263,7 +263,7 @@ alarm_kinds! {
     // Queues and streams
     WorkQueueFull: Critical, Queue, 0 min, [Local(DiskFull)]
         "A queue is full"
-        "Add workers, retry or discard its dead letters, or raise its `max_bytes` or `limits.disk`."
+        "Add workers, retry or discard its dead letters, raise its `max_bytes`, or raise `limits.disk` and restart."
     WorkQueueNoWorkers: Warning, Queue, 0 min, [Same(WorkQueueFull), Local(MajorityLost)]
         "A queue has old messages and no workers"
         "Start the workers, and check that they may subscribe to the queue."
@@ -295,7 +295,7 @@ alarm_kinds! {
         "See the log for the errors. Correct the plugin, or repair the service that it needs."
     LoginUnavailable: Critical, Plugin, 0 min, [Same(PluginFailing)]
         "Logins fail, because a plugin or its service is unavailable"
-        "Repair the service that the plugin asks. `dunlin drops` shows the error."
+        "Repair the service that the plugin asks. `dunlin alarms` shows the error."
     PasswordQueue: Warning, Node, 5 min, []
         "Logins wait for the verification of passwords"
         "Look for an address that guesses passwords with `dunlin drops`, or add CPUs."

@@ -7,11 +7,12 @@ use clap::Parser;
 use dunlin_cli::arguments::Cli;
 
 /// Files and folders with the texts of alarms, relative to the repository.
-const SOURCES: [&str; 6] = [
+const SOURCES: [&str; 7] = [
     "broker/assembly/admin/src/overview",
     "broker/assembly/admin/src/bridge_state.rs",
     "broker/assembly/admin/src/damage.rs",
     "broker/routing/router/src/queues/remedy.rs",
+    "broker/settings/api/src/alarm_kind.rs",
     "cluster/node/src/problems",
     "cluster/node/src/problems.rs",
 ];
