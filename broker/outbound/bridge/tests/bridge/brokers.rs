@@ -121,7 +121,7 @@ impl RunningBridge {
     /// Runs a bridge or webhook on its own thread, with any local broker.
     pub fn start_on(
         settings: impl SystemSettings,
-        near: impl LocalBroker + Send + 'static,
+        near: impl LocalBroker + 'static,
         map: Arc<dyn Mapper>,
     ) -> RunningBridge {
         let system = settings.prepare(map).expect("good settings");
