@@ -122,7 +122,7 @@ alarm_kinds! {
     ClusterMemory: Warning, Node, 15 min, [Same(MemoryFull), Same(MemoryLow), Local(NodeUnreachable)]
         "A node lacks the memory for a failover"
         "Give it more memory, shorten queues, or add a node. `dunlin cluster status` shows how much it needs."
-    ClusterMachine: Warning, Node, 15 min, [Local(NodeUnreachable)]
+    ClusterMachine: Warning, Node, 15 min, [Any(ClusterMachine), Local(NodeUnreachable)]
         "A node has its replica on its own machine"
         "Run one of the nodes on another machine."
     ClusterFiles: Warning, Other, 15 min, []
@@ -160,7 +160,7 @@ alarm_kinds! {
     DataLost: Critical, Node, 0 min, []
         "A node has started without data that it had acknowledged"
         "Check the disk. Read `damaged/lost.txt` in `data_dir`, and then delete that file."
-    StoreDamaged: Critical, Node, 0 min, []
+    StoreDamaged: Critical, Node, 0 min, [Any(StoreDamaged)]
         "A node has damaged files that are not repaired"
         "Check the disk, start all nodes that are down, and run `dunlin store scrub`."
     MessagesDamaged: Critical, Node, 0 min, [Same(DataLost), Same(StoreDamaged)]
@@ -212,13 +212,13 @@ alarm_kinds! {
         "Purge its long queues, delete retained messages, or raise `max_stored_bytes`."
 
     // Configuration
-    ConfigurationRejected: Critical, Node, 0 min, []
+    ConfigurationRejected: Critical, Node, 0 min, [Any(ConfigurationRejected)]
         "A node has rejected its configuration"
         "Correct the error that `dunlin alarms` shows. Until then, the node keeps its last accepted configuration."
     SettingsFailed: Critical, Node, 0 min, [Any(SettingsFailed)]
         "A node cannot apply the managed settings"
         "Correct the error that `dunlin alarms` shows, or run `dunlin config rollback`."
-    QueuesUnsupported: Critical, Node, 0 min, []
+    QueuesUnsupported: Critical, Node, 0 min, [Any(QueuesUnsupported)]
         "Queues and streams cannot start on a node"
         "Set `store` to `disk`, and restart the node."
     CertificateExpired: Critical, File, 0 min, []
@@ -227,7 +227,7 @@ alarm_kinds! {
     CertificateExpiring: Warning, File, 0 min, [Same(CertificateExpired)]
         "A certificate was not renewed in time"
         "Renew the certificate. The broker loads the new file without a restart."
-    ClockUnconfirmed: Warning, Node, 0 min, []
+    ClockUnconfirmed: Warning, Node, 0 min, [Any(ClockUnconfirmed)]
         "A node was down for long, or its clock is wrong"
         "If the clock is wrong, correct it before `clock_grace` ends. Otherwise, sessions and messages expire."
     TenantNotConfigured: Warning, Tenant, 0 min, []
@@ -305,7 +305,7 @@ alarm_kinds! {
     LoginFailures: Info, Address, 15 min, [Any(LoginUnavailable), Any(PluginFailing), Any(MostLoginsFail)]
         "Logins from an address keep failing"
         "Correct the credentials of the client, or ban the address."
-    MoreLoginFailures: Info, Other, 15 min, [Local(LoginFailures)]
+    MoreLoginFailures: Info, Other, 15 min, [Local(LoginFailures), Any(LoginUnavailable), Any(PluginFailing), Any(MostLoginsFail)]
         "Logins from more addresses keep failing"
         "Check whether a password has changed, or whether someone is guessing passwords."
 

@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn one_failure_gives_one_alert() {
         // The first alarm of each failure is the one with the alert.
-        let failures: [&[&str]; 7] = [
+        let failures: [&[&str]; 9] = [
             &[
                 "node_unreachable c",
                 "node_unreachable b beside c",
@@ -258,7 +258,9 @@ mod tests {
                 "login_failures 192.0.2.1",
                 "more_login_failures ",
             ],
+            &["login_unavailable directory", "more_login_failures "],
             &["plugin_failing auth", "login_unavailable auth"],
+            &["store_damaged a", "store_damaged b", "disk_unreliable b"],
             &[
                 "queue_nearly_full billing",
                 "subscriber_lagging billing",
@@ -303,10 +305,14 @@ mod tests {
 
     #[test]
     fn only_the_first_node_alerts_for_a_failure_that_all_nodes_have() {
-        for (first, second) in [("b", "a"), ("c beside a", "a")] {
-            let name = format!("settings_failed {first}");
-            let first = [alarm(&name, 100)];
-            let second = [alarm(&format!("settings_failed {second}"), 90)];
+        for (name, second) in [
+            ("settings_failed b", "settings_failed a"),
+            ("settings_failed c beside a", "settings_failed a"),
+            ("configuration_rejected b", "configuration_rejected a"),
+            ("store_damaged b", "store_damaged a"),
+        ] {
+            let first = [alarm(name, 100)];
+            let second = [alarm(second, 90)];
             assert_eq!(alerts(&first, &second), [name]);
             assert_eq!(alerts(&second, &first), NOTHING);
         }
