@@ -110,7 +110,7 @@ alarm_kinds! {
     CopiesMissing: Warning, Node, 0 min, [Local(NodeUnreachable), Any(DiskFull), Any(DiskStalled)]
         "The data of a node has too few copies"
         "Check that the other nodes are up and have free disk space. The log says why a copy fails."
-    ClusterReplica: Warning, Other, 5 min, [Local(NodeUnreachable), Any(DiskFull), Any(DiskStalled), Any(CopiesMissing)]
+    ClusterReplica: Warning, Other, 5 min, [Local(NodeUnreachable), Any(DiskFull), Any(DiskStalled)]
         "A store has no current replica"
         "Check that another node is up and has free disk space. The log says why the copy fails."
     NodeLagging: Warning, Node, 5 min, [Same(NodeUnreachable), Same(DiskStalled)]

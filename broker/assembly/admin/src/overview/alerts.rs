@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dunlin_api::alarm_kind::{AlarmKind, Cause, Severity};
+use dunlin_api::alarm_kind::{AlarmKind, Cause, Severity, Subject};
 
 use crate::context::records::{Alarm, Records};
 
@@ -108,7 +108,8 @@ impl<'a> Known<'a> {
         }
         let subject = &self.alarm.subject;
         let is_same = *subject == effect.alarm.subject;
-        let is_parent = is_instance_on(&effect.alarm.subject, subject);
+        let is_parent = effect.kind.row().subject == Subject::Node
+            && is_instance_on(&effect.alarm.subject, subject);
         let is_own_kind = self.kind == effect.kind;
         match cause {
             Cause::Any(_) if is_own_kind => !is_same && self.order() < effect.order(),
@@ -141,8 +142,10 @@ impl<'a> Known<'a> {
     }
 
     fn may_explain_other_subject(&self, effect: Known<'_>) -> bool {
-        // A planned stop has no alert, and must not keep the cluster from serving.
-        if self.alarm.is_planned_stop && effect.is_critical() {
+        // The cluster must keep serving during a planned stop, and once it has survived the failure of a node.
+        let is_survived = self.kind == AlarmKind::NodeUnreachable
+            && elapsed(self.alarm.raised_at, effect.alarm.raised_at) > MAX_LEAD;
+        if (self.alarm.is_planned_stop || is_survived) && effect.is_critical() {
             return false;
         }
         elapsed(effect.alarm.raised_at, self.alarm.raised_at) <= MAX_LEAD
@@ -279,9 +282,12 @@ mod tests {
             ("node_unreachable c", "bridge_disconnected archive"),
             ("node_unreachable c", "node_unreachable b"),
             ("node_unreachable c", "node_queue_lagging b"),
+            ("node_unreachable c", "cluster_leader leader"),
+            ("copies_missing a", "cluster_replica the store of b"),
             ("bridge_disconnected archive", "bridge_queue_full cloud"),
+            ("queue_nearly_full x", "queue_nearly_full pump beside x"),
         ] {
-            let own = [alarm(cause, 100), alarm(other, 90)];
+            let own = [alarm(cause, LONG), alarm(other, LONG - 60)];
             assert_eq!(alerts(&own, &[]), [cause, other]);
         }
         let earlier = [
