@@ -184,8 +184,8 @@ alarm_kinds! {
 
     // Memory and limits
     MemoryFull: Critical, Node, 0 min, []
-        "A node exceeds its memory limit"
-        "Give it more memory, or purge long queues. `dunlin alarms` names the largest."
+        "A node has exceeded its memory limit"
+        "Give it more memory, or purge long queues. `dunlin drops` names the clients that have lost messages."
     MemoryLow: Warning, Node, 5 min, [Same(MemoryFull)]
         "A node is low on memory"
         "Give it more memory, or delete unused sessions and retained messages."

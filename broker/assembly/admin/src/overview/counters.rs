@@ -22,7 +22,7 @@ pub fn of_node(admin: &Admin) -> Vec<Problem> {
     let repaired = total(Counter::FilesRepaired) + admin.scrubber.totals().repaired_files;
     let audit_failures = admin.audit.counters().write_failures.load(Relaxed);
     let refused = total(Counter::PublishesQueueFull);
-    let dropped = total(Counter::DroppedQueueFull) + total(Counter::DroppedMemory);
+    let dropped = total(Counter::DroppedQueueFull);
     let waits = total(Counter::StoreWaits);
     let sample = |kind: AlarmKind, total| sample(admin, kind.as_str(), "", total);
     let once = |kind, total, events| {
@@ -56,6 +56,13 @@ pub fn of_node(admin: &Admin) -> Vec<Problem> {
         Problem::from_facts(kind, &admin.name, &facts, &[page])
     };
     found.into_iter().flatten().map(problem).collect()
+}
+
+/// Returns whether a lack of memory has dropped messages in the last two minutes.
+pub fn has_dropped_for_memory(admin: &Admin) -> bool {
+    let counter = Counter::DroppedMemory;
+    let total = admin.router.metrics().total(counter);
+    sample(admin, counter.name(), "", total).recent().is_some()
 }
 
 /// Finds the bridges, webhooks and connectors that have skipped messages.

@@ -100,8 +100,10 @@ fn resource_problems(admin: &Admin) -> Vec<Problem> {
     }
     problems.extend(super::configuration::find(admin));
     problems.extend(low_memory(admin));
-    if admin.router.is_short_of_memory() {
-        let text = "The process exceeds limits.memory, and drops messages from the largest queues.";
+    // Dropping messages frees memory, often before a second check could confirm the shortage.
+    if counters::has_dropped_for_memory(admin) || admin.router.is_short_of_memory() {
+        let text = "The process has exceeded limits.memory, which drops messages from the largest queues. `dunlin drops` \
+                    names the clients.";
         problems.push(admin.problem(AlarmKind::MemoryFull, "Memory full", text));
     }
     problems
