@@ -21,6 +21,10 @@ pub fn find(status: &Cluster) -> Vec<Problem> {
     let mut problems = nodes(status);
     problems.extend(lost_majority(status));
     problems.extend(status.problems.iter().filter_map(to_problem));
+    if let Some(own) = wrong_own_clock(status) {
+        problems.retain(|problem| problem.kind != own.kind);
+        problems.push(own);
+    }
     problems.extend(different_versions(status));
     problems
 }
@@ -136,6 +140,20 @@ fn lost_majority(status: &Cluster) -> Option<Problem> {
     })
 }
 
+/// Names this node, as the others do, if its clock differs from those of most nodes.
+fn wrong_own_clock(status: &Cluster) -> Option<Problem> {
+    let own = status.nodes.iter().find(|node| node.this)?;
+    let differs = |node: &&Member| {
+        let mut troubles = status.problems.iter();
+        troubles.any(|trouble| trouble.kind == "clock" && trouble.subject == node.name)
+    };
+    let nodes = || status.nodes.iter().filter(|node| !node.failover_instance);
+    (2 * nodes().filter(differs).count() > nodes().count()).then(|| {
+        let facts = "It differs from the clocks of most nodes.";
+        Problem::from_facts(AlarmKind::ClusterClock, &own.name, facts, &["cluster"])
+    })
+}
+
 fn different_versions(status: &Cluster) -> Option<Problem> {
     let running = status.nodes.iter().filter(|node| is_running(&node.status));
     let versions = BTreeSet::from_iter(running.filter_map(|node| node.version.as_deref()));
@@ -226,6 +244,19 @@ mod tests {
         assert_eq!(subject(3).as_deref(), Some("b, c"));
         assert_eq!(subject(4).as_deref(), Some("b, c"));
         assert_eq!(subject(5), None);
+    }
+
+    #[test]
+    fn a_node_whose_clock_differs_from_most_others_names_itself() {
+        let subjects = |differing: &[&str]| {
+            let trouble = |name| json!({ "kind": "clock", "subject": name });
+            let troubles = Vec::from_iter(differing.iter().map(trouble));
+            let nodes = json!([{ "name": "a", "this": true }, { "name": "b" }, { "name": "c" }]);
+            let found = problems(json!({ "nodes": nodes, "problems": troubles }));
+            Vec::from_iter(found.into_iter().filter_map(|problem| problem.subject))
+        };
+        assert_eq!(subjects(&["b"]), ["b"]);
+        assert_eq!(subjects(&["b", "c"]), ["a"]);
     }
 
     #[test]
