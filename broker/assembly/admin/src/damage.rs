@@ -68,7 +68,8 @@ pub fn describe(admin: &Admin) -> Option<String> {
     Some(if status.waiting_for.is_empty() {
         format!(
             "{files} in data_dir. No intact copy was found so far. Queued messages that no copy has are dropped when a client \
-             gets to them. Check the disk, and run `dunlin store scrub`"
+             gets to them. Check the disk, and run `dunlin store scrub`. If the damage remains, let clients read their \
+             queues, or purge them"
         )
     } else {
         format!(

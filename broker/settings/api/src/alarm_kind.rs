@@ -133,7 +133,7 @@ alarm_kinds! {
         "Synchronize the clocks of all machines with NTP."
     ClusterAuthority: Warning, Other, 0 min, []
         "The certificate authority of the cluster must be replaced"
-        "Run `dunlin cluster rotate-ca` on a voter."
+        "Run `dunlin cluster rotate-ca` on a voter. With `cluster.secret`, first restart all nodes with a new secret, one after the other."
     NodeCertificateExpiring: Warning, Node, 5 min, [Local(MajorityLost), Same(DiskFull)]
         "A node cannot renew its certificate for the cluster"
         "See its log for the error, and check its clock."
@@ -162,7 +162,7 @@ alarm_kinds! {
         "Check the disk. Read `damaged/lost.txt` in `data_dir`, and then delete that file."
     StoreDamaged: Critical, Node, 0 min, [Any(StoreDamaged)]
         "A node has damaged files that are not repaired"
-        "Check the disk, start all nodes that are down, and run `dunlin store scrub`."
+        "Check the disk, start all nodes that are down, and run `dunlin store scrub`. If no copy is intact, let clients read their queues, or purge them."
     MessagesDamaged: Critical, Node, 0 min, [Same(DataLost), Same(StoreDamaged)]
         "A node has dropped damaged messages"
         "Check the disk. The log names the queues."

@@ -85,8 +85,8 @@ pub enum ClusterCommand {
     Rebalance(ApiOptions),
     /// Transfer the leadership of the metadata log to another node
     TransferLeader(ApiOptions),
-    /// Replace the certificate authority for connections between nodes, without interrupting
-    /// clients
+    /// Replace the certificate authority for connections between nodes; with `cluster.secret`, first
+    /// restart the nodes with a new secret
     RotateCa {
         /// Time in which the old authority remains trusted; offline nodes must return before it
         /// ends
