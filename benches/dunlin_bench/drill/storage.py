@@ -1,6 +1,7 @@
 """Failures of disks and files."""
 
 import pathlib
+from collections.abc import Sequence
 
 from .. import mqtt
 from ..brokers import Dunlin
@@ -37,7 +38,8 @@ def backlog_file(node: Dunlin) -> pathlib.Path | None:
     return None
 
 
-def damaged_data(site: Site) -> Result:
+def start_with_backlog(site: Site) -> Dunlin:
+    """Returns the node on which the client `offline` has a backlog with the marked payload."""
     site.start()
     node = site.nodes[2]
     abandon_session(node.port, "offline", "images/#")
@@ -47,14 +49,33 @@ def damaged_data(site: Site) -> Result:
             client.send(mqtt.publish("images/door", (INTACT if number == 200 else b"").ljust(64_000), packet_id=1))
             client.expect_accepted()
     wait_until("all nodes have the backlog", lambda: all(map(backlog_file, site.nodes)), 1)
-    drill = Drill(site, "A file is damaged, from the start of a scrub")
-    with open(str(backlog_file(node)), "r+b") as file:
-        file.seek(file.read().index(INTACT))
-        file.write(DAMAGED)
+    return node
+
+
+def damage(nodes: Sequence[Dunlin]) -> None:
+    for path in [backlog_file(node) for node in nodes]:
+        with open(str(path), "r+b") as file:
+            file.seek(file.read().index(INTACT))
+            file.write(DAMAGED)
+
+
+def damaged_copy(site: Site) -> Result:
+    node = start_with_backlog(site)
+    drill = Drill(site, "One copy of a file is damaged, from the start of a scrub")
+    damage([node])
     site.manage(node, "store", "scrub")
     drill.expect("disk_unreliable", [node.name])
     # The second scrub fails if damage remains.
     return drill.resolve("None, the node repairs the file", lambda: site.manage(node, "store", "scrub"))
+
+
+def damaged_data(site: Site) -> Result:
+    owner = start_with_backlog(site)
+    drill = Drill(site, "All copies of a file are damaged, from the start of a scrub")
+    damage(site.nodes)
+    site.run(owner, "store", "scrub")
+    drill.expect("store_damaged", [node.name for node in site.nodes])
+    return drill.resolve("`dunlin purge`", lambda: site.manage(owner, "purge", "offline"))
 
 
 def failing_backup(site: Site) -> Result:
@@ -80,6 +101,7 @@ def old_certificate(site: Site) -> Result:
 
 SCENARIOS = {
     "full-disk": full_disk,
+    "damaged-copy": damaged_copy,
     "damaged-data": damaged_data,
     "failing-backup": failing_backup,
     "old-certificate": old_certificate,
