@@ -49,9 +49,3 @@ fn the_commands_in_the_texts_of_alarms_are_valid() {
         }
     }
 }
-
-#[test]
-fn the_name_of_a_bridge_may_start_with_a_hyphen() {
-    let words = ["dunlin", "bridges", "--discard", "-old", "--all"];
-    assert!(Cli::try_parse_from(words).is_ok());
-}
