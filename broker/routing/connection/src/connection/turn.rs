@@ -301,7 +301,7 @@ impl Connection {
             // The placeholders for messages of queues and streams have no time.
             oldest_inflight_ms: mqtt
                 .inflight_deliveries()
-                .find_map(|delivery| delivery.message.accepted_ms()),
+                .find_map(|delivery| self.worker.router.accepted_ms(&delivery.message)),
             streams: streams.unwrap_or_default(),
             received: self.publisher.messages,
             sent: self.subscriber.messages,

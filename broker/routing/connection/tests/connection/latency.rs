@@ -153,6 +153,25 @@ async fn each_message_of_a_burst_with_qos_0_counts_when_it_is_written() {
 }
 
 #[tokio::test]
+async fn queued_and_unacknowledged_messages_of_a_burst_have_an_age() {
+    run(async |broker, clock| {
+        let mut subscriber = subscriber(broker, b's').await;
+        let mut publisher = broker.client(&connect(b'p')).await;
+        let packets = Vec::from_iter((1..=20).flat_map(|id| [0x32, 5, 0, 1, b't', 0, id]));
+        let pubacks = Vec::from_iter((1..=20).flat_map(|id| [0x40, 2, 0, id]));
+        exchange(&mut publisher, &packets, &pubacks).await;
+        // The first message on a topic may precede the burst.
+        process(broker, &mut subscriber, clock, 60).await;
+        let session = broker.router.session("s").unwrap();
+        assert!(session.oldest_message().unwrap().provenance().is_empty());
+        assert_eq!(broker.router.queued_since(&session), Some(1000));
+        let details = session.details().await.unwrap();
+        assert_eq!(details.oldest_inflight_ms, Some(1000));
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_message_that_has_waited_for_an_offline_client_counts_separately() {
     run(async |broker, clock| {
         drop(durable::subscriber(broker, b's', 1).await);

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use dunlin_session::Provenance;
+use dunlin_session::{Message, Provenance};
 
 use super::Router;
 use crate::sessions::session::Session;
@@ -37,17 +37,25 @@ impl Router {
         let mut with_backlog = Vec::new();
         for session in sessions {
             let oldest = session.oldest_message();
-            in_memory.extend(
-                oldest.and_then(|message| {
-                    Some(Provenance::decode(message.provenance())?.accepted_ms)
-                }),
-            );
+            in_memory.extend(oldest.and_then(|message| self.accepted_ms(&message)));
             if session.deferred().messages > 0 {
                 with_backlog.push(session.id);
             }
         }
         let on_disk = self.store.oldest_backlog_message_time_ms(&with_backlog);
         in_memory.into_iter().chain(on_disk).min()
+    }
+
+    /// Returns when a message was accepted, in milliseconds since 1970, or `None` if it has no time.
+    pub fn accepted_ms(&self, message: &Message) -> Option<u64> {
+        if let Some(provenance) = Provenance::decode(message.provenance()) {
+            return Some(provenance.accepted_ms);
+        }
+        // The messages of a burst have no provenance. Threads without connections record an arrival time of 0.
+        let arrival = message.arrival().filter(|arrival| arrival.at_us > 0)?;
+        let (_, now_us) = self.clock.now_and_uptime_us();
+        let age_ms = now_us.saturating_sub(arrival.at_us) / 1000;
+        Some(self.system_ms().saturating_sub(age_ms))
     }
 
     /// Calls a function that blocks on the disk, on another thread.
