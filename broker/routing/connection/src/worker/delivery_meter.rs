@@ -6,7 +6,7 @@
 //! | Source | Precision | Exists |
 //! |---|---|---|
 //! | [`Message::arrival`] | Microseconds of the process clock | While the message stays in the memory of one process |
-//! | [`Provenance`] | Milliseconds of the accepting node's system clock | Also on disk and on other nodes |
+//! | [`Message::accepted_ms`] | Milliseconds of the accepting node's system clock | Also on disk and on other nodes |
 
 mod sampler;
 
@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use dunlin_metrics::{DeliveryPath, RecipientKind, WorkerCounters};
-use dunlin_session::{Message, Provenance};
+use dunlin_session::Message;
 use dunlin_time::Clock;
 
 use sampler::DeliverySampler;
@@ -124,7 +124,7 @@ impl DeliveryMeter {
 
     /// Returns the timestamp in the provenance of a message, in microseconds of the process clock.
     fn timestamp_us(&self, message: &Message) -> Option<i64> {
-        let accepted_ms = Provenance::decode(message.provenance())?.accepted_ms;
+        let accepted_ms = message.accepted_ms()?;
         if self.counters.turn_start_us() >= self.reading.get().process_us + READING_LIFETIME_US {
             self.reading.set(Reading::take(self.clock));
         }
@@ -151,7 +151,7 @@ mod tests {
     use std::time::Duration;
 
     use dunlin_metrics::Registry;
-    use dunlin_session::{Arrival, MessageParts};
+    use dunlin_session::{Arrival, MessageParts, Provenance};
     use dunlin_time::{ManualClock, WallTime};
 
     use super::*;
