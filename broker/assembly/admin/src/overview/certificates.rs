@@ -9,6 +9,7 @@ use dunlin_api::overview::Problem;
 use dunlin_net::Validity;
 
 use crate::context::Admin;
+use crate::forecast;
 
 /// A certificate is reported when its lifetime divided by this is left. Let's Encrypt and cert-manager renew earlier,
 /// when a third or half is left.
@@ -64,7 +65,7 @@ fn check_chain(
     let (kind, title, effect) = match validity.end.duration_since(now) {
         Ok(left) => (
             AlarmKind::CertificateExpiring,
-            format!("{name} expires in {}", describe(left)),
+            format!("{name} expires in {}", forecast::describe(left.as_secs())),
             "will then refuse",
         ),
         Err(_) => (
@@ -86,19 +87,6 @@ fn is_overdue(validity: &Validity, now: SystemTime) -> bool {
         .unwrap_or_default();
     let left = validity.end.duration_since(now).unwrap_or_default();
     left <= MAX_NOTICE.min(lifetime / LIFETIME_DIVISOR)
-}
-
-/// Formats a time in its largest whole unit, such as "5 hours".
-fn describe(time: Duration) -> String {
-    let seconds = time.as_secs();
-    let (count, unit) = match seconds {
-        0..60 => return "less than a minute".into(),
-        60..3600 => (seconds / 60, "minute"),
-        3600..86_400 => (seconds / 3600, "hour"),
-        _ => (seconds / 86_400, "day"),
-    };
-    let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {unit}{plural}")
 }
 
 #[cfg(test)]
@@ -127,10 +115,10 @@ mod tests {
             (365 * DAY, 334 * DAY, 335 * DAY, "30 days"),
             (90 * DAY, 71 * DAY, 72 * DAY, "18 days"),
             (45 * DAY, 35 * DAY, 36 * DAY, "9 days"),
-            (6 * DAY, 4 * DAY, 5 * DAY, "1 day"),
-            (DAY, 19 * HOUR, 20 * HOUR, "4 hours"),
-            (600, 479, 480, "2 minutes"),
-            (120, 95, 96, "less than a minute"),
+            (6 * DAY, 4 * DAY, 5 * DAY, "24 h"),
+            (DAY, 19 * HOUR, 20 * HOUR, "4 h"),
+            (600, 479, 480, "2 min"),
+            (120, 95, 96, "24 s"),
         ] {
             assert!(check(&[(lifetime, quiet_age)]).is_empty(), "{lifetime}");
             let titles = Vec::from_iter(check(&[(lifetime, age)]).into_iter().map(|it| it.title));
