@@ -104,6 +104,7 @@ webhooks = [{{ name = "app", url = "http://{}/", topics = ["t/#"] }}]
         "{rows:?}"
     );
     assert_eq!(values(&scraped, "retained_messages").len(), 1);
+    assert_eq!(values(&scraped, "scrub_damaged_files").len(), 2);
     // The failed node and its instance share one queue.
     assert_eq!(values(&scrape(other), "cluster_queued_messages").len(), 2);
     // Loaded subscriptions have their own counter, so that the rate of created ones has no spike.

@@ -86,7 +86,6 @@ pub fn node_gauges(admin: &Admin) -> Vec<MetricSample> {
         MetricSample::new("uptime_seconds", "Time since the broker started.", uptime),
     ];
     gauges.extend(store::free_bytes(&admin.storage));
-    gauges.extend(super::scrub::gauges(admin));
     gauges.extend(super::backups::gauges(admin));
     gauges
 }
@@ -105,6 +104,7 @@ pub fn process_gauges(admin: &Admin) -> Vec<MetricSample> {
         ),
     ];
     gauges.extend(store::gauges(&admin.storage, admin.recovery_time));
+    gauges.extend(super::scrub::gauges(admin));
     gauges
 }
 
