@@ -11,11 +11,11 @@ use std::{
 use parking_lot::Mutex;
 
 use crate::{
-    fault::Fault,
+    fault::{Fault, FaultKind},
     plugin::breaker::{BREAKER_LIFETIME_AFTER_LAST_FAULT, MAX_CONSECUTIVE_FAULTS},
 };
 
-/// Rule for faults of any kind, however many calls succeed.
+/// Rule for recurring faults, however many calls succeed.
 const OCCASIONAL: Rule = Rule {
     min_duration: Duration::from_secs(600),
     max_gap: Duration::from_secs(300),
@@ -65,8 +65,12 @@ impl FaultStreaks {
         }
     }
 
-    /// Records a fault of any kind.
-    pub(crate) fn record_fault(&self, fault: &Fault, now: Instant) {
+    /// Records a fault. `client_id` is the client that caused the call, if any.
+    pub(crate) fn record_fault(&self, fault: &Fault, client_id: Option<&str>, now: Instant) {
+        // Any client can send requests that are too large for a working plugin.
+        if fault.kind == FaultKind::Oversized && client_id.is_some() {
+            return;
+        }
         let mut streaks = self.streaks.lock();
         streaks.occasional = Some(OCCASIONAL.extend(streaks.occasional, now));
         streaks.latest = Some(fault.clone());
@@ -112,14 +116,13 @@ impl Rule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fault::FaultKind;
 
     const SECOND: Duration = Duration::from_secs(1);
     const MINUTE: Duration = Duration::from_secs(60);
 
     /// Records a trap, and returns whether the plugin keeps failing.
     fn trap(streaks: &FaultStreaks, is_paused: bool, now: Instant) -> bool {
-        streaks.record_fault(&Fault::new(FaultKind::Trap, "unreachable"), now);
+        streaks.record_fault(&Fault::new(FaultKind::Trap, "unreachable"), None, now);
         streaks.record_failed_call(|| is_paused, now);
         streaks.recurring_fault(now).is_some()
     }
@@ -134,6 +137,20 @@ mod tests {
                 trap(&streaks, false, start + MINUTE * minutes * number)
             });
             assert_eq!(first, expected);
+        }
+    }
+
+    #[test]
+    fn oversized_requests_only_count_without_a_client() {
+        let fault = Fault::new(FaultKind::Oversized, "too large");
+        for (client_id, expected) in [(Some("camera"), false), (None, true)] {
+            let streaks = FaultStreaks::default();
+            let mut now = Instant::now();
+            for _ in 0..20 {
+                now += MINUTE;
+                streaks.record_fault(&fault, client_id, now);
+            }
+            assert_eq!(streaks.recurring_fault(now).is_some(), expected);
         }
     }
 

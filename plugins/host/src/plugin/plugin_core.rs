@@ -386,7 +386,7 @@ impl<W: World> PluginCore<W> {
         let now = Instant::now();
         // A service that hangs keeps all instances busy, which is part of its outage.
         if fault.kind != FaultKind::Busy || self.outages.lock().cause(now).is_none() {
-            self.fault_streaks.record_fault(fault, now);
+            self.fault_streaks.record_fault(fault, client_id, now);
         }
         if self.fault_log.try_acquire(now) {
             warn!(
