@@ -102,7 +102,9 @@ fn failing_logins(admin: &Admin) -> Option<(AlarmKind, String)> {
         let total = admin.router.metrics().total(counter);
         sample(admin, counter.name(), "", total)
     };
-    let accepted = increase(Counter::ConnectionsOpened).sum();
+    // This node checks the login of a relayed client, but the node with its session counts the connection.
+    let relayed = increase(Counter::RelaysOpened).sum();
+    let accepted = increase(Counter::ConnectionsOpened).sum() + relayed;
     let denied = increase(Counter::AuthenticationsDenied).lasting()?;
     (denied > accepted + MIN_EXCESS_OF_FAILED_LOGINS).then(|| {
         let [denied, accepted] = [denied, accepted].map(format_thousands);
