@@ -192,8 +192,10 @@ pub async fn serve_node(stream: Box<dyn ByteStream>, caller: ApiCaller, startup:
     let caller = identity::caller(caller);
     let answer = service_fn(|request: Request<Incoming>| async {
         let reply = match (&caller, startup.admin()) {
-            // No API client can cause this request, because nodes only forward paths below `/api/v1/`.
-            (Ok(_), Ok(admin)) if request.uri().path() == "/metrics" => {
+            // A node asks its failover instance. Metrics are closed to tenants.
+            (Ok(caller), Ok(admin))
+                if request.uri().path() == "/metrics" && caller.tenant.is_none() =>
+            {
                 exposition::handle_for_parent(admin).await
             }
             (Ok(caller), Ok(admin)) => {
