@@ -201,9 +201,6 @@ alarm_kinds! {
     MessagesDropped: Warning, Node, 0 min, [Local(QueueNearlyFull), Local(WorkQueueFull), Local(BridgeQueueFull), Local(TenantQuotaReached), Same(BacklogSpaceLow), Same(DiskFull), Same(MemoryFull), Local(NodeUnreachable)]
         "A node keeps dropping messages for slow or offline clients"
         "`dunlin drops` names the clients and the limits."
-    DeliverySlow: Warning, Node, 10 min, [Same(DiskStalled), Same(DiskSlow), Local(SubscriberLagging), Local(QueueNearlyFull)]
-        "A node takes over a second for 1 % of its deliveries to subscribers"
-        "Check its CPU, and look for slow subscribers with `dunlin clients`."
     TenantQuotaReached: Warning, Tenant, 0 min, []
         "A tenant has reached a quota"
         "Raise the quota, or free it as `dunlin alarms` describes."

@@ -55,8 +55,6 @@ pub struct LiveStats {
     /// Time since which this node's store lacks a copy that a running node could have.
     pub copies_missing_since: Cell<Option<Monotonic>>,
     samples: RefCell<VecDeque<Sample>>,
-    /// 99th percentile of the delivery times to connected subscribers, for each of `samples`.
-    subscriber_p99_ms: RefCell<VecDeque<Option<f64>>>,
     /// Current day (days since 1970, UTC), and the number of messages dropped before that day began.
     before_today: Cell<(u64, u64)>,
     /// Number of messages that bridges and webhooks have dropped, including those that no longer run.
@@ -108,11 +106,6 @@ impl LiveStats {
         }
     }
 
-    /// Returns the 99th percentile of the delivery times to connected subscribers for each second, the oldest first.
-    pub fn subscriber_p99_ms(&self) -> Vec<Option<f64>> {
-        self.subscriber_p99_ms.borrow().iter().copied().collect()
-    }
-
     /// Returns the number of messages dropped since the start of the day (UTC) or of the broker, whichever is later.
     pub fn dropped_today(&self, metrics: &Registry) -> u64 {
         self.dropped(metrics)
@@ -133,8 +126,8 @@ impl LiveStats {
     pub fn sample(&self, before: &mut Counts, metrics: &Registry) -> Sample {
         let counts = Counts::of(metrics);
         let sample = counts.since(before, metrics);
-        self.add(sample, counts.subscriber_p99_ms_since(before));
         *before = counts;
+        self.add(sample);
         let (today, _) = self.before_today.get();
         if today != day(sample.at) {
             let earlier = if today == 0 { 0 } else { self.dropped(metrics) };
@@ -148,15 +141,12 @@ impl LiveStats {
         self.events.0.receiver_count() > 0
     }
 
-    fn add(&self, sample: Sample, subscriber_p99_ms: Option<f64>) {
+    fn add(&self, sample: Sample) {
         let mut samples = self.samples.borrow_mut();
-        let mut percentiles = self.subscriber_p99_ms.borrow_mut();
         if samples.len() == MAX_SAMPLES {
             samples.pop_front();
-            percentiles.pop_front();
         }
         samples.push_back(sample);
-        percentiles.push_back(subscriber_p99_ms);
         let series = &mut self.records.borrow_mut().own.series;
         series.add(sample.at, to_point(sample));
     }
@@ -188,12 +178,6 @@ impl Counts {
             sent: metrics.total(Counter::PublishesSent),
             deliveries,
         }
-    }
-
-    fn subscriber_p99_ms_since(&self, before: &Counts) -> Option<f64> {
-        // Subscribers are the first of `TIMED_RECIPIENTS`.
-        let times = self.deliveries[0].since(&before.deliveries[0]);
-        Some(times.quantile(0.99)? * 1e3)
     }
 
     fn since(&self, before: &Counts, metrics: &Registry) -> Sample {
@@ -257,8 +241,6 @@ mod tests {
         }
         let stats = LiveStats::default();
         let sample = stats.sample(&mut before, &metrics);
-        let of_subscribers = stats.subscriber_p99_ms()[0].unwrap();
-        assert!(of_subscribers < 4.0, "{of_subscribers}");
         for ms in [sample.p50_ms, sample.p99_ms] {
             // The bucket for 19 minutes ranges from 14 to 28.
             let minutes = ms.unwrap() / 60_000.0;

@@ -1,4 +1,4 @@
-//! Problems of a node that is close to its capacity: nearly reached limits and slow deliveries.
+//! Problems of a node that is close to its limits.
 
 use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
@@ -9,28 +9,11 @@ use crate::limit_state::{self, LimitUse};
 
 /// Percentage of a limit above which it is reported.
 const NEAR_LIMIT_PERCENT: u64 = 90;
-/// 99th percentile of the delivery time above which a second counts as slow.
-const SLOW_DELIVERY_MS: f64 = 1000.0;
-/// Number of the latest seconds of which more than half must be slow.
-const WINDOW_SECONDS: usize = 60;
 
-pub fn find(admin: &Admin) -> Vec<Problem> {
-    let limits = near_limits(&limit_state::all(admin));
-    // Queues, streams and remote systems may take seconds by design, and have their own alarms for lag.
-    let deliveries = slow_deliveries(&admin.live_stats.subscriber_p99_ms());
-    let problem = |kind, facts: Option<String>| {
-        Some(Problem::from_facts(
-            kind,
-            &admin.name,
-            &facts?,
-            &["clients"],
-        ))
-    };
-    let found = [
-        problem(AlarmKind::LimitNear, limits),
-        problem(AlarmKind::DeliverySlow, deliveries),
-    ];
-    found.into_iter().flatten().collect()
+pub fn find(admin: &Admin) -> Option<Problem> {
+    let facts = near_limits(&limit_state::all(admin))?;
+    let problem = Problem::from_facts(AlarmKind::LimitNear, &admin.name, &facts, &["clients"]);
+    Some(problem)
 }
 
 /// Describes the limits that are nearly reached. Memory has its own alarms.
@@ -46,14 +29,6 @@ fn near_limits(limits: &[LimitUse]) -> Option<String> {
     (!sentences.is_empty()).then(|| sentences.join(" "))
 }
 
-/// Describes lasting slow deliveries. `p99_ms` has one value for each second, the oldest first.
-fn slow_deliveries(p99_ms: &[Option<f64>]) -> Option<String> {
-    let measured = p99_ms.iter().rev().take(WINDOW_SECONDS).flatten();
-    let slow = measured.filter(|ms| **ms > SLOW_DELIVERY_MS).count();
-    (slow > WINDOW_SECONDS / 2)
-        .then(|| format!("Deliveries were slow in {slow} of the last {WINDOW_SECONDS} seconds."))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -66,17 +41,5 @@ mod tests {
         let expected = "91 of 100 are in use (limits.sessions).";
         assert_eq!(near_limits(&uses).as_deref(), Some(expected));
         assert_eq!(near_limits(&uses[..1]), None);
-    }
-
-    #[test]
-    fn only_deliveries_that_were_slow_for_most_of_the_last_minute_are_reported() {
-        let is_reported = |slow, later: &[Option<f64>]| {
-            let mut seconds = vec![Some(2000.0); slow];
-            seconds.extend(later);
-            slow_deliveries(&seconds).is_some()
-        };
-        assert!(is_reported(31, &[None; 29]));
-        assert!(!is_reported(30, &[]));
-        assert!(!is_reported(200, &[Some(3.0); 30]));
     }
 }
