@@ -60,7 +60,7 @@ GROUPS = {
 }
 # Only a node with a failover instance has this metric. A test of the cluster compares its row with a real scrape.
 FAILOVER_SCRAPE = """\
-# HELP dunlin_failover_instance_up 1 if a failover instance of this node has answered the scrape within a second.
+# HELP dunlin_failover_instance_up 1 if a failover instance of this node has answered the scrape in time.
 # TYPE dunlin_failover_instance_up gauge
 dunlin_failover_instance_up{failover_for="node"} 1
 """

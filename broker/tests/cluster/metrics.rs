@@ -116,8 +116,9 @@ webhooks = [{{ name = "app", url = "http://{}/", topics = ["t/#"] }}]
     send_signal(instance, Signal::STOP);
     let begin = Instant::now();
     assert_eq!(parent.metric(&up), 0);
-    // Without the time limit, the scrape would wait until the link fails after 4 seconds.
-    assert!(begin.elapsed() < Duration::from_secs(3));
+    // The scrape outlasts the 2 seconds that the state of a queue may take, but not the 4 after which the link fails.
+    let waited = begin.elapsed();
+    assert!((2..4).contains(&waited.as_secs()), "{waited:?}");
     let subject = format!("n{failed_at} beside n{parent_at}");
     WAIT.until("an alarm names the instance", || {
         let alarms = get(parent, "alarms?state=active");

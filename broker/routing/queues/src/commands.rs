@@ -14,7 +14,7 @@ use crate::management::{Command, DeadLetter, FeedStatus, ManageError, Reply, Sel
 use crate::routing::RETRY_INTERVAL;
 
 /// Time for which an operator waits for the state of a feed.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for management requests that may have to read many stored messages, such as purging a queue, listing dead
 /// letters or reading the history of a stream.

@@ -54,6 +54,7 @@ pub use address::Address;
 pub use annotation::{
     Annotator, DELIVERY_COUNT_PROPERTY, OFFSET_PROPERTY, PARTITION_PROPERTY, TIME_PROPERTY,
 };
+pub use commands::STATUS_TIMEOUT;
 pub use definition::{
     Catalog, Definition, FeedId, FeedKind, InvalidKey, InvalidName, Key, QueueSettings, Settings,
 };

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use dunlin_cluster_runtime::Cluster;
+use dunlin_queues::STATUS_TIMEOUT;
 use futures_util::future::join_all;
 use prometheus::proto::MetricFamily;
 use tokio::time::timeout;
@@ -11,8 +12,9 @@ use tokio::time::timeout;
 use super::families::family;
 use crate::peers::request::{BoxError, fetch_metrics};
 
-/// Time that a scrape waits for all failover instances together.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time that a scrape waits for all failover instances together. An instance may itself wait for the state of a queue,
+/// which must not cost its other metrics and its alarms.
+const REPLY_TIMEOUT: Duration = STATUS_TIMEOUT.saturating_add(Duration::from_secs(1));
 /// Label with the name of the failed node.
 const LABEL: &str = "failover_for";
 
@@ -49,7 +51,7 @@ pub fn up_family(instances: &[Instance]) -> MetricFamily {
         let is_up = u8::from(instance.metrics.is_some());
         ([(LABEL, instance.failed_node.as_str())], f64::from(is_up))
     });
-    let help = "1 if a failover instance of this node has answered the scrape within a second.";
+    let help = "1 if a failover instance of this node has answered the scrape in time.";
     family("failover_instance_up", help, values)
 }
 
