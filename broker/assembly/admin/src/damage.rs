@@ -68,8 +68,10 @@ pub fn describe(admin: &Admin) -> Option<String> {
     Some(if status.waiting_for.is_empty() {
         format!(
             "{files} in data_dir. No intact copy was found so far. Queued messages that no copy has are dropped when a client \
-             gets to them. Check the disk, and run `dunlin store scrub`. If the damage remains, let clients read their \
-             queues, or purge them"
+             gets to them. Check the disk, and run `dunlin store scrub`. If the damage remains, nothing has to be \
+             purged: all other messages are delivered, and this alarm ends when the damaged ones are dropped. So let \
+             offline clients read their queues, which `dunlin clients --sort queued` lists. A stream keeps damaged \
+             messages until its `max_age` or `max_bytes` removes them"
         )
     } else {
         format!(

@@ -162,7 +162,7 @@ alarm_kinds! {
         "Check the disk. Read `damaged/lost.txt` in `data_dir`, and then delete that file."
     StoreDamaged: Critical, Node, 0 min, [Any(StoreDamaged)]
         "A node has damaged files that are not repaired"
-        "Check the disk, start all nodes that are down, and run `dunlin store scrub`. If no copy is intact, let clients read their queues, or purge them."
+        "Check the disk, start all nodes that are down, and run `dunlin store scrub`. If no copy is intact, nothing has to be purged: only the damaged messages are lost, and the alarm ends when their queues or streams have dropped them."
     MessagesDamaged: Critical, Node, 0 min, [Same(DataLost), Same(StoreDamaged)]
         "A node has dropped damaged messages"
         "Check the disk. The log names the queues."
