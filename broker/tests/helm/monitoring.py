@@ -104,7 +104,11 @@ def one_alarm_gives_one_alert(site):
     # The alarm moves with a failover, and then ends.
     moving = site.alarm(0, "a", "x", "1x7 stale") | site.alarm(1, "a", "x", "_x8 1x3 stale", failover_for="node-0")
     site.expect(healthy | moving, "2m", alarm_alert("a", "x"))
-    site.expect(healthy | moving, "3m")
+    site.expect(healthy | moving, "205s", alarm_alert("a", "x"))
+    site.expect(healthy | moving, "215s")
+    # One scrape fails.
+    for time in ["125s", "140s"]:
+        site.expect(healthy | site.alarm(0, "a", "x", "1x7 stale 1x9"), time, alarm_alert("a", "x"))
 
 
 def silent_nodes_give_one_alert(site):
@@ -125,6 +129,33 @@ def silent_nodes_give_one_alert(site):
     site.expect(site.node(0) | site.node(1) | starting, "12m", scrape_fails)
 
 
+def silent_nodes_with_links_give_an_alert_within_a_minute(site):
+    def cluster(node, *links):
+        series = site.node(0) | site.node(1) | node
+        return series | {site.series(number, "dunlin_cluster_link_up", node="node-2"): link for number, link in enumerate(links)}
+
+    silent = "DunlinNodeSilent", {site.target: "dunlin-2"}
+    unreachable = "node_unreachable", "node-2"
+    failed = site.failed_node(2)
+    hanging = cluster(failed, ALWAYS, ALWAYS)
+    for time in ["100s", "12m"]:
+        site.expect(hanging, time, silent)
+        site.expect(hanging | site.alarm(0, *unreachable), time, alarm_alert(*unreachable))
+        # The node is killed or paused. One scrape still sees its links.
+        killed = cluster(failed, "1x4 0x45", "1x4 0x45") | site.alarm(0, *unreachable, "_x5 1x45")
+        site.expect(killed, time, alarm_alert(*unreachable))
+
+    # A quick restart, in which no scrape sees a link that is down.
+    quick = site.node(2, up="1x3 0 0 1x44", uptime="60x3 stale _ 0+15x44", info="1x3 stale _ 1x44")
+    for time in ["85s", "100s"]:
+        site.expect(cluster(quick, ALWAYS, ALWAYS), time)
+    # A slow start, with links. Only one node has seen the restart.
+    restarted = cluster(failed, "1x3 0 1x45", ALWAYS)
+    for time in ["100s", "6m"]:
+        site.expect(restarted, time)
+    site.expect(restarted, "7m", silent)
+
+
 def only_repeated_restarts_of_nodes_give_an_alert(site):
     thrice = "60 0 60 0 60 0 60"
     site.expect(site.node(0, uptime=thrice), "90s", ("DunlinRestarts", {site.target: "dunlin-0"}))
@@ -139,6 +170,7 @@ def alerts():
         each_kind_has_an_alert(site)
         one_alarm_gives_one_alert(site)
         silent_nodes_give_one_alert(site)
+        silent_nodes_with_links_give_an_alert_within_a_minute(site)
         only_repeated_restarts_of_nodes_give_an_alert(site)
     plain.expect({}, "1m", ("DunlinDown", {}))
     plain.check(yaml.safe_load(RULES.read_text()))
@@ -152,7 +184,7 @@ def alerts():
     assert names(rules) == re.findall(r"^\| `(Dunlin\w+)` \| ", manual, re.MULTILINE), "each alert needs a row in the manual"
 
     fewer = chart_rules(["DunlinRestarts", "DunlinNodesMissing", "cluster_machine"])
-    assert names(fewer) == ["DunlinAlarm", "DunlinDown", "DunlinScrapeFails"]
+    assert names(fewer) == ["DunlinAlarm", "DunlinDown", "DunlinNodeSilent", "DunlinScrapeFails"]
     site = Site(pods.shared, pods.target)
     both = site.alarm(0, "cluster_machine", "x") | site.alarm(0, "disk_full", "x")
     site.expect(site.node(0) | both, "80s", alarm_alert("disk_full", "x"))
