@@ -67,6 +67,23 @@ fn a_purged_batch_is_not_retried() {
 }
 
 #[test]
+fn a_webhook_with_nothing_to_retry_is_not_failing() {
+    let url = format!("http://127.0.0.1:{}", free_port());
+    let daemon = Daemon::start(&format!(
+        "{LISTENER}[[webhooks]]\nname = \"cloud\"\nurl = \"{url}\"\ntopics = [\"t\"]\n"
+    ));
+    let mut publisher = daemon.client("publisher");
+    for _ in 0..2 {
+        publisher.publish("t", b"x", Qos::AtLeastOnce);
+        WAIT.matching(|| state(&daemon), |it| it["state"] == "failing");
+        purge(&daemon);
+        WAIT.matching(|| state(&daemon), |it| it["state"] == "idle");
+        let error = state(&daemon)["last_error"].to_string();
+        assert!(error.contains(&url), "{error}");
+    }
+}
+
+#[test]
 fn a_message_that_a_bridge_has_taken_has_an_age_and_can_be_purged() {
     let topics = "{ filter = \"t\", qos = 1 }";
     let bridge = bridge(free_port(), "notifications = false", topics);

@@ -200,11 +200,12 @@ impl BridgeState {
     }
 
     /// Returns the state in the API: `working`, `failing`, `connecting` before the first attempt of a bridge or connector
-    /// has ended, or `idle` before the first request of a webhook has ended.
+    /// has ended, or `idle` if a webhook has nothing to retry and no request has succeeded since its start or last failure.
     pub fn condition(&self) -> &'static str {
         let status = &self.stats.status;
         match (status.connected, &status.last_error) {
             (true, _) => "working",
+            (false, Some(_)) if self.is_webhook() && status.is_error_over => "idle",
             (false, Some(_)) => "failing",
             (false, None) if self.is_webhook() => "idle",
             (false, None) => "connecting",

@@ -95,7 +95,8 @@ fn version_name(version: Version) -> &'static str {
 fn is_remote_connected(admin: &Admin, session: &Session) -> Option<bool> {
     let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX)?;
     let bridge = admin.bridges.borrow().stats_of(name)?;
-    // A webhook has no connection, so it is only down after a request has failed.
-    let is_idle = bridge.kind == "webhook" && bridge.status.last_error.is_none();
+    // A webhook has no connection, so it is only down while an error lasts.
+    let has_error = bridge.status.last_error.is_some() && !bridge.status.is_error_over;
+    let is_idle = bridge.kind == "webhook" && !has_error;
     Some(bridge.status.connected || is_idle)
 }

@@ -29,6 +29,8 @@ pub(crate) struct BatchSource {
     context: Context,
     pub settings: BatchSettings,
     topics: Topics,
+    /// Whether the local broker has refused a subscription on the current connection.
+    has_refused_subscription: bool,
 }
 
 impl BatchSource {
@@ -42,7 +44,16 @@ impl BatchSource {
             topics: topics.with_filters_already_subscribed_locally(context.broker.subscriptions()),
             context: context.clone(),
             settings,
+            has_refused_subscription: false,
         }
+    }
+
+    /// Whether neither the local broker, nor the mapper plugin, nor a pending dead letter holds up messages.
+    pub fn is_working(&self) -> bool {
+        self.local.is_up()
+            && !self.has_refused_subscription
+            && !self.has_dead_letters()
+            && self.intake.message_blocking_delivery().is_none()
     }
 
     /// Keeps the connection to the local broker alive, and opens it again unless the remote system `is_stopping`.
@@ -89,6 +100,7 @@ impl BatchSource {
             resumed,
             ..
         } = established;
+        self.has_refused_subscription = false;
         self.intake.acknowledgements.source_connected(resumed);
         let dead_letters = &mut self.intake.dead_letters;
         dead_letters.on_local_connected(now.monotonic, resumed);
@@ -137,6 +149,7 @@ impl BatchSource {
         let connection = self.local.connection();
         let refused = connection.map(|connection| connection.subscriptions.take_refused());
         for (topic, reason) in refused.unwrap_or_default() {
+            self.has_refused_subscription = true;
             let reason = reason.name();
             self.context.status.set_error(format!(
                 "local broker: refused the subscription to {topic:?}: {reason}"

@@ -192,7 +192,12 @@ impl<P: BatchProtocol> Task for BatchTask<P> {
         if self.lanes.len() > 1 {
             source.send_acknowledgements_out_of_order();
         }
-        source.update_qos_0_admission(self.lanes.iter().any(Lane::is_failing));
+        let is_failing = self.lanes.iter().any(Lane::is_failing);
+        source.update_qos_0_admission(is_failing);
+        // Without a request to retry, nothing would show that the remote system has recovered.
+        if !is_failing && source.is_working() {
+            self.shared.context.status.set_error_over();
+        }
         source.max_wait(now, [next_at])
     }
 

@@ -128,7 +128,11 @@ impl Sender {
             if source.has_dead_letters() {
                 return None;
             }
-            let due_at = source.next_batch_at()?;
+            let Some(due_at) = source.next_batch_at() else {
+                // The instance is open, and no delivery is left that could show a recovery.
+                self.runner.on_success();
+                return None;
+            };
             if now.monotonic < due_at {
                 return Some(due_at);
             }

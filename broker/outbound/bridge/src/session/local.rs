@@ -111,7 +111,9 @@ impl LocalSession {
     pub fn on_failed(&mut self, now: Now, failure: ConnectionFailure) {
         let error = failure.error.to_string();
         self.id.log(&LogEvent::LocalDisconnected { error: &error });
-        self.status.set_error(format!("local broker: {error}"));
+        if !failure.error.is_purge() {
+            self.status.set_error(format!("local broker: {error}"));
+        }
         self.link
             .schedule_reconnect(failure.state, now.monotonic, true);
     }

@@ -40,6 +40,8 @@ pub struct StatusSnapshot {
     pub reconnects: u64,
     /// Last error, such as a failed connection, a refused subscription or a rejected batch of messages.
     pub last_error: Option<String>,
+    /// Whether a system without a connection, such as a webhook, has had nothing to retry since `last_error`.
+    pub is_error_over: bool,
     /// Last message that was skipped.
     pub last_skipped: Option<SkippedMessage>,
     /// Message whose delivery has failed and is retried. Can be outdated by a fraction of a second.
@@ -190,7 +192,14 @@ impl SystemStatus {
     }
 
     pub(crate) fn set_error(&self, error: String) {
-        self.links.lock().last_error = Some(error);
+        let mut links = self.links.lock();
+        links.last_error = Some(error);
+        links.is_error_over = false;
+    }
+
+    /// Records that the last error holds up no message anymore.
+    pub(crate) fn set_error_over(&self) {
+        self.links.lock().is_error_over = true;
     }
 
     /// Records an error of the remote system, preceded by its address unless the error already names it.
