@@ -7,6 +7,7 @@ use dunlin_codec::{Qos, ReasonCode};
 use dunlin_testkit::{Client, Daemon, LISTENER};
 use rustix::process::Signal;
 
+use super::status::get;
 use super::{BOTH, CONNECTED, bridge};
 
 pub fn reload(daemon: &mut Daemon, bridges: &str) {
@@ -147,6 +148,18 @@ fn the_session_of_a_removed_bridge_is_deleted_unless_it_has_messages() {
     let line = near.expect_log("messages are queued for a bridge that is no longer configured");
     assert!(line.contains("messages=1"), "{line}");
     near.expect_status(session, 200);
+    assert_eq!(get(&near, "clients/%24bridge.cloud")["queued_messages"], 1);
+    let problems = || get(&near, "overview")["attention"].to_string();
+    let remedy = "`dunlin disconnect --session '$bridge.cloud'`";
+    let found = problems();
+    assert!(
+        found.contains("Queued: 1.") && found.contains(remedy),
+        "{found}"
+    );
+    // A purge keeps the subscription, so the problem stays.
+    let (status, _) = near.http("POST", "/api/v1/client/purge?id=%24bridge.cloud", "");
+    assert_eq!(status, 200);
+    assert!(problems().contains(remedy));
 
     let (mut near, _here, _far) = hanging();
     near.crash();

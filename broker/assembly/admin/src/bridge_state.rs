@@ -75,6 +75,8 @@ pub fn queued_messages(admin: &Admin, session: &Session) -> usize {
     let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX);
     match name.and_then(|name| admin.bridges.borrow().stats_of(name)) {
         Some(stats) => BridgeState::read(admin, stats).queued,
+        // A removed remote system leaves the messages that it had taken in flight.
+        None if name.is_some() => admin.router.pending_messages(&session.client_id),
         None => session.queue_len(),
     }
 }

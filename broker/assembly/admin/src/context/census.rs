@@ -22,6 +22,8 @@ pub struct ShardCensus {
     pub receiving: Vec<Arc<Session>>,
     /// Names of the bridges, webhooks and connectors that have dead letters, once for each partition.
     pub systems_with_dead_letters: Vec<String>,
+    /// Client IDs of the offline sessions of bridges, webhooks and connectors.
+    pub offline_systems: Vec<Arc<str>>,
     /// Size and client ID of the largest backlog.
     pub largest: Option<(usize, Arc<str>)>,
     /// Size and client ID of the largest queue that outlives its connection, but exists only in memory.

@@ -105,6 +105,9 @@ fn scan_shard_and_count_sessions(admin: &Admin, shard: usize) -> usize {
             found.systems_with_dead_letters.extend(system);
             continue;
         }
+        if session.client_id.starts_with(BRIDGE_CLIENT_ID_PREFIX) && !session.is_connected() {
+            found.offline_systems.push(session.client_id.clone());
+        }
         if messages > 0 {
             found.queued.bytes += session.bytes_in_memory() as u64 + session.backlog_bytes();
             with_messages.push(session.clone());

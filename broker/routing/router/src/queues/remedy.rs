@@ -14,7 +14,7 @@ pub fn remedy_for_full_queue(client_id: &str) -> String {
         format!(
             "repair its destination, remove any dead letters with `dunlin bridges --retry {name} --all` or \
              `--discard {name} --all`, or run `dunlin bridges --purge {name}` (if it is no longer configured, \
-             `dunlin purge {id}`)"
+             `dunlin disconnect --session {id}`)"
         )
     } else if let Some(name) = owner.strip_prefix(QUEUE_CLIENT_ID_PREFIX) {
         let name = shell_arguments(&[name]);
@@ -64,7 +64,10 @@ mod tests {
             ("it's", "`dunlin purge \"it's\"`"),
             ("$queue.-jobs", "`dunlin queues purge -- -jobs`"),
             ("$bridge.cloud", "`dunlin bridges --purge cloud`"),
-            ("$bridge.cloud", "`dunlin purge '$bridge.cloud'`"),
+            (
+                "$bridge.db:1of3:topic",
+                "`dunlin disconnect --session '$bridge.db:1of3:topic'`",
+            ),
             (
                 "$dead.$bridge.cloud",
                 "`dunlin bridges --discard cloud --all`",
