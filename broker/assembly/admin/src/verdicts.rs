@@ -28,6 +28,11 @@ pub fn is_queued(verdict: Verdict) -> bool {
     )
 }
 
+/// Returns whether the queue refuses or drops a message.
+pub fn loses_messages(verdict: Verdict) -> bool {
+    !matches!(verdict, Verdict::Accept | Verdict::Wait)
+}
+
 /// Describes the effect of a verdict on a message, worded to be part of a sentence.
 pub fn effect(verdict: Verdict) -> &'static str {
     match verdict {

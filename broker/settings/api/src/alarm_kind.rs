@@ -195,10 +195,10 @@ alarm_kinds! {
     LimitNear: Warning, Node, 5 min, [Same(ClientsRefused)]
         "A node uses over 90 % of a limit"
         "Raise the limit that `dunlin alarms` names, or add nodes."
-    MessagesRefused: Warning, Node, 0 min, [Any(QueueNearlyFull), Any(WorkQueueFull), Any(BridgeQueueFull), Any(TenantQuotaReached), Any(BacklogSpaceLow), Any(DiskFull), Any(MemoryFull), Local(NodeUnreachable)]
+    MessagesRefused: Warning, Node, 0 min, [Any(QueueNearlyFull), Any(WorkQueueFull), Any(BridgeQueueFull), Any(TenantQuotaReached), Any(BacklogSpaceLow), Any(DiskFull), Any(MemoryFull)]
         "A node keeps refusing messages because a queue is full"
         "`dunlin drops` names the queue, and how to free it."
-    MessagesDropped: Warning, Node, 0 min, [Local(QueueNearlyFull), Local(WorkQueueFull), Local(BridgeQueueFull), Local(TenantQuotaReached), Same(BacklogSpaceLow), Same(DiskFull), Same(MemoryFull), Local(NodeUnreachable)]
+    MessagesDropped: Warning, Node, 0 min, [Local(QueueNearlyFull), Local(WorkQueueFull), Local(BridgeQueueFull), Local(TenantQuotaReached), Same(BacklogSpaceLow), Same(DiskFull), Same(MemoryFull)]
         "A node keeps dropping messages for slow or offline clients"
         "`dunlin drops` names the clients and the limits."
     TenantQuotaReached: Warning, Tenant, 0 min, []
@@ -296,13 +296,13 @@ alarm_kinds! {
     PasswordQueue: Warning, Node, 5 min, []
         "Logins wait for the verification of passwords"
         "Look for an address that guesses passwords with `dunlin drops`, or add CPUs."
-    MostLoginsFail: Warning, Node, 10 min, [Any(MostLoginsFail), Any(LoginUnavailable), Any(PluginFailing), Same(PasswordQueue)]
+    MostLoginsFail: Warning, Node, 10 min, [Any(MostLoginsFail), Any(LoginUnavailable), Same(PasswordQueue)]
         "More logins fail than succeed"
         "Look for outdated or guessed passwords with `dunlin drops`."
-    LoginFailures: Info, Address, 15 min, [Any(LoginUnavailable), Any(PluginFailing), Any(MostLoginsFail)]
+    LoginFailures: Info, Address, 15 min, [Any(LoginUnavailable), Any(MostLoginsFail)]
         "Logins from an address keep failing"
         "Correct the credentials of the client, or ban the address."
-    MoreLoginFailures: Info, Other, 15 min, [Local(LoginFailures), Any(LoginUnavailable), Any(PluginFailing), Any(MostLoginsFail)]
+    MoreLoginFailures: Info, Other, 15 min, [Local(LoginFailures), Any(LoginUnavailable), Any(MostLoginsFail)]
         "Logins from more addresses keep failing"
         "Check whether a password has changed, or whether someone is guessing passwords."
 

@@ -124,6 +124,8 @@ responses! {
         pub subject: Option<String>,
         /// True if the problem is a node that was stopped on purpose.
         pub planned_stop: Option<bool>,
+        /// For `queue_nearly_full`, `backlog_space_low` and `tenant_quota_reached`: whether there is no room for messages.
+        pub full: Option<bool>,
     }
 
     /// Statistics with one value per second, oldest first.
@@ -189,7 +191,15 @@ impl Problem {
             page: page.iter().map(|part| (*part).to_owned()).collect(),
             action: action.into(),
             planned_stop: None,
+            full: None,
         }
+    }
+
+    /// Sets whether the subject has no room for messages.
+    #[must_use]
+    pub fn with_full(mut self, is_full: bool) -> Self {
+        self.full = Some(is_full);
+        self
     }
 
     /// Creates a problem with the summary and the remedy of its kind. `facts` consists of whole sentences.

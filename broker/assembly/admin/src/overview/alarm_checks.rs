@@ -45,8 +45,8 @@ async fn check_periodically(admin: &Admin) {
         let candidates = census::current(admin).busiest_and_nearly_full_sessions();
         lag_meter.measure(admin).await;
         let found = problems::current(admin, &candidates).await;
-        let found = found.into_iter().map(to_alarm).collect();
         let now = unix_millis(SystemTime::now());
+        let found = Vec::from_iter(found.into_iter().map(|problem| to_alarm(problem, now)));
         records
             .borrow_mut()
             .own
@@ -115,7 +115,7 @@ fn publish(admin: &Admin, level: &str, retain: bool, payload: &Value) -> bool {
     is_published
 }
 
-fn to_alarm(problem: Problem) -> Alarm {
+fn to_alarm(problem: Problem, now: u64) -> Alarm {
     let cut = |text: &str, chars| text.chars().take(chars).collect();
     let page = problem.page.into_iter();
     Alarm {
@@ -125,6 +125,7 @@ fn to_alarm(problem: Problem) -> Alarm {
         text: cut(&problem.text, MAX_TEXT_CHARS),
         page: page.take_while(|it| it.len() <= MAX_NAME_CHARS).collect(),
         is_planned_stop: problem.planned_stop == Some(true),
+        full_at: (problem.full == Some(true)).then_some(now),
         ..Alarm::default()
     }
 }

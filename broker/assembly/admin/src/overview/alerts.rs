@@ -22,6 +22,8 @@ const TIME_TO_FIRE: Duration = Duration::from_secs(30);
 const RECOVERY_TIME: Duration = Duration::from_secs(150);
 /// Time that critical consequences get to end after their cause.
 const CRITICAL_RECOVERY_TIME: Duration = Duration::from_mins(1);
+/// Time that the alarms for refused and dropped messages get to end once there is room. They last for another minute.
+const ROOM_RECOVERY_TIME: Duration = Duration::from_secs(75);
 
 /// Alarm of a known kind.
 #[derive(Clone, Copy)]
@@ -103,7 +105,7 @@ impl<'a> Known<'a> {
 
     /// Returns whether this alarm, which has the kind of `cause`, explains the active alarm `effect`.
     fn explains(&self, effect: Known<'_>, cause: Cause) -> bool {
-        if !self.is_in_force_for(effect) {
+        if !self.is_in_force_for(effect) || self.is_too_mild_for(effect) {
             return false;
         }
         let subject = &self.alarm.subject;
@@ -139,6 +141,20 @@ impl<'a> Known<'a> {
         self.duration() >= TIME_TO_FIRE
             && elapsed(cleared_at, effect.alarm.raised_at) <= MAX_LAG
             && elapsed(cleared_at, effect.alarm.updated_at) < recovery_time
+    }
+
+    /// Returns whether `effect` is about lost messages, while the subject of this alarm has room for them.
+    fn is_too_mild_for(&self, effect: Known<'_>) -> bool {
+        let is_loss = matches!(
+            effect.kind,
+            AlarmKind::MessagesRefused | AlarmKind::MessagesDropped
+        );
+        let can_have_room = matches!(
+            self.kind,
+            AlarmKind::QueueNearlyFull | AlarmKind::BacklogSpaceLow | AlarmKind::TenantQuotaReached
+        );
+        let is_recent = |full_at| elapsed(full_at, effect.alarm.updated_at) < ROOM_RECOVERY_TIME;
+        is_loss && can_have_room && !self.alarm.full_at.is_some_and(is_recent)
     }
 
     fn may_explain_other_subject(&self, effect: Known<'_>) -> bool {
@@ -228,7 +244,6 @@ mod tests {
                 "cluster_replica the store of a",
                 "copies_missing a",
                 "node_queue_lagging c",
-                "messages_refused a",
             ],
             &[
                 "majority_lost b, c",
@@ -264,11 +279,7 @@ mod tests {
             &["login_unavailable directory", "more_login_failures "],
             &["plugin_failing auth", "login_unavailable auth"],
             &["store_damaged a", "store_damaged b", "disk_unreliable b"],
-            &[
-                "queue_nearly_full billing",
-                "subscriber_lagging billing",
-                "messages_refused a",
-            ],
+            &["queue_nearly_full billing", "subscriber_lagging billing"],
         ];
         for failure in failures {
             let own = Vec::from_iter(failure.iter().map(|text| alarm(text, LONG)));
@@ -283,6 +294,9 @@ mod tests {
             ("node_unreachable c", "node_unreachable b"),
             ("node_unreachable c", "node_queue_lagging b"),
             ("node_unreachable c", "cluster_leader leader"),
+            ("node_unreachable c", "messages_refused a"),
+            ("node_unreachable c", "messages_dropped a"),
+            ("plugin_failing transform", "most_logins_fail a"),
             ("copies_missing a", "cluster_replica the store of b"),
             ("bridge_disconnected archive", "bridge_queue_full cloud"),
             ("queue_nearly_full x", "queue_nearly_full pump beside x"),
@@ -295,6 +309,44 @@ mod tests {
             alarm("majority_lost b, c", 100),
         ];
         assert_eq!(alerts(&earlier, &[]).len(), 2);
+    }
+
+    #[test]
+    fn only_what_is_full_explains_lost_messages() {
+        for cause in [
+            "queue_nearly_full x",
+            "backlog_space_low a",
+            "tenant_quota_reached t",
+        ] {
+            for effect in ["messages_refused a", "messages_dropped a"] {
+                let is_hidden = |mut cause: Alarm, full_seconds_ago: Option<u64>| {
+                    cause.full_at = full_seconds_ago.map(|seconds| NOW - seconds * 1000);
+                    let found = alerts(&[cause, alarm(effect, 500)], &[]);
+                    !found.iter().any(|alert| alert == effect)
+                };
+                assert!(!is_hidden(alarm(cause, LONG), None));
+                assert!(!is_hidden(cleared(cause, LONG, 5), None));
+                assert!(is_hidden(alarm(cause, LONG), Some(0)));
+                assert!(is_hidden(cleared(cause, LONG, 74), Some(74)));
+                assert!(!is_hidden(alarm(cause, LONG), Some(75)));
+            }
+        }
+    }
+
+    #[test]
+    fn an_abandoned_session_that_stays_full_has_two_alerts() {
+        let full = |text| Alarm {
+            full_at: Some(NOW),
+            ..alarm(text, LONG)
+        };
+        let expected = ["backlog_space_low a", "queue_nearly_full retired"];
+        let own = [
+            full(expected[0]),
+            full(expected[1]),
+            alarm("messages_refused a", 500),
+        ];
+        assert_eq!(alerts(&own, &[]), expected);
+        assert_eq!(alerts(&[alarm("messages_refused b", 500)], &own), NOTHING);
     }
 
     #[test]

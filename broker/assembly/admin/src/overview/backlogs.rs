@@ -93,11 +93,9 @@ pub fn find(admin: &Admin) -> Option<Problem> {
         "Queues use {used} of {limit} (limits.disk). {forecast} Raise the limit and restart, {remedy}."
     );
     let title = "Disk space for queues is running out";
-    Some(Problem::new(
-        AlarmKind::BacklogSpaceLow,
-        &admin.name,
-        title,
-        text,
-        &[page],
-    ))
+    let is_full = is_over_budget
+        || space.used >= space.full_threshold_bytes()
+        || matches!(verdict, Some((_, Shortage::DiskBudget)));
+    let kind = AlarmKind::BacklogSpaceLow;
+    Some(Problem::new(kind, &admin.name, title, text, &[page]).with_full(is_full))
 }

@@ -229,6 +229,7 @@ fn full_queue(session: &Session, queue: &ClientQueueState) -> Problem {
         );
     }
     let title = format!("Queue of {id} is {state}");
+    let is_full = queue.verdict.is_some_and(verdicts::loses_messages) || queue.is_dropping();
     Problem::new(
         AlarmKind::QueueNearlyFull,
         id,
@@ -236,6 +237,7 @@ fn full_queue(session: &Session, queue: &ClientQueueState) -> Problem {
         text,
         &["clients", id],
     )
+    .with_full(is_full)
 }
 
 /// Finds clients whose queues are nearly full, fullest first.

@@ -69,7 +69,8 @@ fn check(admin: &Admin, tenant: &TenantConfig) -> Option<Problem> {
     };
     let text = format!("The tenant {name} has reached {text}{details}");
     let title = format!("The tenant {name} has reached a quota");
-    Some(problem(AlarmKind::TenantQuotaReached, name, title, text))
+    let is_full = account.is_full() || account.is_full_of_tombstones();
+    Some(problem(AlarmKind::TenantQuotaReached, name, title, text).with_full(is_full))
 }
 
 fn low_storage(name: &str, account: &TenantAccount) -> Option<Problem> {

@@ -25,6 +25,9 @@ pub struct Alarm {
     /// Whether the problem is a node that was stopped on purpose. Each node judges this for its own alarms.
     #[serde(skip)]
     pub is_planned_stop: bool,
+    /// Time of the last check that found the subject without room for messages, for kinds that also have milder states.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub full_at: Option<u64>,
 }
 
 /// Active and cleared alarms of one node.
@@ -63,8 +66,8 @@ impl AlarmLog {
         &self.alarms
     }
 
-    /// Records the problems that a check has found; their times are ignored. An alarm is raised or cleared when two
-    /// checks in a row agree, and gets the time of the first of them.
+    /// Records the problems that a check has found; of their times, only `full_at` counts. An alarm is raised or
+    /// cleared when two checks in a row agree, and gets the time of the first of them.
     pub fn update_from_current_problems(&mut self, now: u64, mut found: Vec<Alarm>) {
         let last_check = std::mem::replace(&mut self.last_check, now);
         let confirm = |problem: Alarm, raised_at| Alarm {
@@ -75,7 +78,9 @@ impl AlarmLog {
         };
         for alarm in self.alarms.iter_mut().filter(|alarm| alarm.is_active()) {
             if let Some(problem) = found.iter().find(|it| it.has_same_problem(alarm)) {
+                let full_at = problem.full_at.or(alarm.full_at);
                 *alarm = confirm(problem.clone(), alarm.raised_at);
+                alarm.full_at = full_at;
                 found.retain(|it| !it.has_same_problem(alarm));
             } else if alarm.updated_at != last_check {
                 (alarm.cleared_at, alarm.updated_at) = (Some(last_check), now);
