@@ -86,7 +86,7 @@ macro_rules! alarm_kinds {
 
 alarm_kinds! {
     // Cluster
-    NodeUnreachable: Critical, Node, 0 min, [Same(DiskStalled), Local(MajorityLost)]
+    NodeUnreachable: Critical, Node, 0 min, [Same(DiskStalled), Same(ClusterSessions), Local(MajorityLost)]
         "A node is down or unreachable"
         "Start the node, or check the network between the nodes. `dunlin cluster status` shows the error. While the cluster has a majority, remove a node that is lost for good."
     MajorityLost: Critical, Node, 0 min, []
@@ -95,9 +95,9 @@ alarm_kinds! {
     ClusterLeader: Critical, Other, 0 min, [Local(MajorityLost), Local(NodeUnreachable)]
         "The cluster has no leader"
         "Check the links between all nodes, and the disks and CPUs of the voters."
-    ClusterSessions: Critical, Node, 0 min, [Same(NodeUnreachable), Local(MajorityLost)]
+    ClusterSessions: Critical, Node, 0 min, [Local(MajorityLost)]
         "The persistent sessions of a node are unavailable"
-        "Start the node, or the one with its replica. `dunlin cluster status` names them."
+        "Start the node, or the one with its replica. If they are lost for good, `dunlin cluster status` says whether `dunlin cluster promote NAME` can continue with an outdated replica."
     ClusterLoss: Critical, Node, 0 min, []
         "The sessions of a removed node are lost"
         "Keep the data directory of that node, if it exists. Otherwise, only a backup has the data."

@@ -235,13 +235,18 @@ mod tests {
     #[test]
     fn one_failure_gives_one_alert() {
         // The first alarm of each failure is the one with the alert.
-        let failures: [&[&str]; 9] = [
+        let failures: [&[&str]; 10] = [
             &[
                 "node_unreachable c",
                 "node_unreachable b beside c",
                 "cluster_leader leader",
-                "cluster_sessions c",
                 "cluster_replica the store of a",
+                "copies_missing a",
+                "node_queue_lagging c",
+            ],
+            &[
+                "cluster_sessions c",
+                "node_unreachable c",
                 "copies_missing a",
                 "node_queue_lagging c",
             ],
@@ -381,7 +386,6 @@ mod tests {
         let after = |age| {
             let own = [
                 planned("node_unreachable c", age),
-                alarm("cluster_sessions c", age),
                 alarm("copies_missing a", age),
                 alarm("node_queue_lagging c", age),
             ];
@@ -389,6 +393,12 @@ mod tests {
         };
         assert_eq!(after(299), NOTHING);
         assert_eq!(after(300), ["node_unreachable c"]);
+        let without_replica = |age| {
+            let own = ["node_unreachable c", "cluster_sessions c"].map(|text| planned(text, age));
+            alerts(&own, &[])
+        };
+        assert_eq!(without_replica(299), NOTHING);
+        assert_eq!(without_replica(300), ["cluster_sessions c"]);
         let outage = [
             planned("node_unreachable c", 40),
             alarm("cluster_leader leader", 40),

@@ -20,7 +20,12 @@ const MIN_CERTIFICATE_VALIDITY: Duration = Duration::from_hours(7 * 24);
 pub fn find(status: &Cluster) -> Vec<Problem> {
     let mut problems = nodes(status);
     problems.extend(lost_majority(status));
-    problems.extend(status.problems.iter().filter_map(to_problem));
+    problems.extend(
+        status
+            .problems
+            .iter()
+            .filter_map(|trouble| to_problem(status, trouble)),
+    );
     if let Some(own) = wrong_own_clock(status) {
         problems.retain(|problem| problem.kind != own.kind);
         problems.push(own);
@@ -102,7 +107,7 @@ fn nodes(status: &Cluster) -> Vec<Problem> {
 }
 
 /// Converts a problem of the cluster, unless it is reported elsewhere.
-fn to_problem(trouble: &ClusterProblem) -> Option<Problem> {
+fn to_problem(status: &Cluster, trouble: &ClusterProblem) -> Option<Problem> {
     match AlarmKind::of_cluster_problem(&trouble.kind)? {
         // Each node reports its own disk and configuration, and unreachable voters are reported as unreachable nodes.
         AlarmKind::StoreDamaged
@@ -111,15 +116,23 @@ fn to_problem(trouble: &ClusterProblem) -> Option<Problem> {
         | AlarmKind::NodeUnreachable => None,
         kind => {
             let title = format!("Cluster: {}", trouble.title);
-            Some(Problem::new(
-                kind,
-                &trouble.subject,
-                title,
-                &trouble.text,
-                &["cluster"],
-            ))
+            let name = &trouble.subject;
+            let is_planned = kind == AlarmKind::ClusterSessions && is_planned_outage(status, name);
+            Some(Problem {
+                planned_stop: is_planned.then_some(true),
+                ..Problem::new(kind, name, title, &trouble.text, &["cluster"])
+            })
         }
     }
+}
+
+/// Returns whether a node was stopped on purpose, and has no replica that should have taken over its sessions.
+fn is_planned_outage(status: &Cluster, name: &str) -> bool {
+    let is_stopped = |node: &Member| node.name == name && node.planned_stop == Some(true);
+    let has_replica = status.unavailable_stores.iter().any(|store| {
+        store.owner == name && (store.replica.is_some() || store.outdated_replica.is_some())
+    });
+    status.nodes.iter().any(is_stopped) && !has_replica
 }
 
 /// Names the unreachable voters, if the others are too few to elect a leader.
@@ -264,6 +277,34 @@ mod tests {
         let node = json!({ "name": "c", "status": "down", "planned_stop": true });
         let problem = problems(json!({ "nodes": [node] })).remove(0);
         assert_eq!(problem.planned_stop, Some(true));
+    }
+
+    #[test]
+    fn unavailable_sessions_are_only_planned_without_any_replica() {
+        let planned_stop = |is_planned: bool, outdated: serde_json::Value| {
+            let status = json!({
+                "nodes": [{ "name": "c", "status": "down", "planned_stop": is_planned }],
+                "problems": [{ "kind": "sessions", "subject": "c" }],
+                "unavailable_stores": [{ "owner": "c", "outdated_replica": outdated }],
+            });
+            problems(status).remove(1).planned_stop
+        };
+        assert_eq!(planned_stop(true, json!(null)), Some(true));
+        assert_eq!(planned_stop(true, json!({ "node": "b" })), None);
+        assert_eq!(planned_stop(false, json!(null)), None);
+    }
+
+    #[test]
+    fn a_node_with_unavailable_sessions_is_not_to_be_removed() {
+        let status = json!({
+            "nodes": [{ "name": "c", "status": "down" }, { "status": "ready", "leader": true }],
+            "unavailable_stores": [{ "owner": "c" }],
+        });
+        let text = problems(status).remove(0).text;
+        assert!(
+            text.contains("cluster status") && !text.contains("remove"),
+            "{text}"
+        );
     }
 
     #[test]

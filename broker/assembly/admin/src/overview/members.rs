@@ -38,6 +38,15 @@ pub fn remedy_for_lost_node(cluster: &Cluster, lost: &Member) -> String {
     if lost.status != "down" || !cluster.nodes.iter().any(|node| node.leader) {
         return "Start the node, or check the network if it is running.".into();
     }
+    if cluster
+        .unavailable_stores
+        .iter()
+        .any(|store| store.owner == lost.name)
+    {
+        return "Start the node, or check the network if it is running. No replica can take over by itself: if the node is \
+                lost for good, `dunlin cluster status` says how to continue."
+            .into();
+    }
     let name = shell_arguments(&[&lost.name]);
     format!(
         "Start the node, or check the network if it is running. If it is lost for good, run `dunlin cluster remove {name}`."
