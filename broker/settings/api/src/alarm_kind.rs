@@ -281,7 +281,7 @@ alarm_kinds! {
         "Speed up the readers, or raise the stream's `max_age` and `max_bytes`."
     StreamReaderLagging: Warning, Stream, 0 min, [Same(StreamMessagesSkipped), Local(MajorityLost)]
         "A reader of a stream falls behind"
-        "Speed up the reader. `dunlin streams show NAME` shows the lag of each."
+        "Speed up the reader. `dunlin alarms` names it, and `dunlin client CLIENT_ID` shows its unacknowledged messages."
     StreamUndeclared: Warning, Stream, 5 min, []
         "A stream has messages, but is no longer declared"
         "Declare it again, or run `dunlin streams delete NAME`."

@@ -57,6 +57,10 @@ pub struct Backlog {
     /// Time for which the oldest one has waited, without deliberate delays.
     pub age_seconds: u64,
     pub messages: u64,
+    /// For a reader of a stream: the messages of all its subscriptions that were sent, but not acknowledged.
+    pub inflight: usize,
+    /// For a queue: whether some of its partitions are elsewhere.
+    pub is_partial: bool,
 }
 
 struct Watch {
@@ -179,6 +183,7 @@ mod tests {
                 let backlog = Backlog {
                     age_seconds,
                     messages,
+                    ..Backlog::default()
                 };
                 lags.observe(Consumer::Subscriber("pump".into()), backlog, now);
             }
@@ -228,6 +233,7 @@ mod tests {
                 let backlog = Backlog {
                     age_seconds,
                     messages: 1,
+                    ..Backlog::default()
                 };
                 lags.observe(consumer.clone(), backlog, Monotonic(1000 * second));
             }

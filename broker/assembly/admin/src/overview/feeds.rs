@@ -10,6 +10,7 @@ use dunlin_router::shell_arguments;
 use dunlin_text::display::{capitalize, format_thousands};
 
 use super::counters;
+use super::lag::PARTIAL_NOTE;
 use crate::context::Admin;
 use crate::feed_state::{self, limit_of_queue, oldest_age_seconds};
 use crate::{forecast, verdicts};
@@ -69,10 +70,11 @@ fn problems_of_queue_or_stream(admin: &Admin, partitions: &[FeedStatus]) -> Vec<
     let Some(status) = partitions.iter().cloned().reduce(FeedStatus::merge) else {
         return Vec::new();
     };
+    let is_partial = partitions.len() < usize::from(partitions[0].id.partitioning().count());
     // This saves a second request to the host of each queue.
-    super::lag::measure::measure_queue(admin, &status);
+    super::lag::measure::measure_queue(admin, &status, is_partial);
     let definition = admin.feeds.feeds.definition_of(&partitions[0].id);
-    match definition.as_ref().map(|definition| &definition.settings) {
+    let mut problems = match definition.as_ref().map(|definition| &definition.settings) {
         Some(Settings::Queue(settings)) => {
             let verdict = partitions.iter().find_map(|partition| {
                 let session = admin.router.session(&partition.id.client_id())?;
@@ -86,7 +88,18 @@ fn problems_of_queue_or_stream(admin: &Admin, partitions: &[FeedStatus]) -> Vec<
         None => problem_if_undeclared_with_messages(&status)
             .into_iter()
             .collect(),
+    };
+    if is_partial {
+        // The text of a blocked queue has no numbers.
+        let blocked = Some(AlarmKind::WorkQueueBlocked.as_str());
+        for problem in problems
+            .iter_mut()
+            .filter(|problem| problem.kind.as_deref() != blocked)
+        {
+            problem.text.push_str(PARTIAL_NOTE);
+        }
     }
+    problems
 }
 
 fn queue_problems(

@@ -15,6 +15,8 @@ use crate::forecast;
 
 /// Maximum number of lagging subscribers that are named. The others are only counted.
 const MAX_NAMED: usize = 3;
+/// End of the text of a problem whose queue or stream also has partitions elsewhere.
+pub const PARTIAL_NOTE: &str = " The numbers are only those of the partitions on one node.";
 
 /// Returns the problems of the consumers that were lagging when they were last measured.
 pub fn find(admin: &Admin) -> Vec<Problem> {
@@ -55,9 +57,10 @@ fn describe(consumer: &Consumer, backlog: Backlog) -> Problem {
     match consumer {
         Consumer::Queue(name) => {
             let title = format!("The workers of queue \"{name}\" are lagging");
+            let note = if backlog.is_partial { PARTIAL_NOTE } else { "" };
             let text = format!(
                 "{waiting} The workers are too slow or stuck, or none of them matches that message and may read it. Add \
-                 workers, or restart stuck ones. `dunlin queues show {}` lists them with their filters.",
+                 workers, or restart stuck ones. `dunlin queues show {}` lists them with their filters.{note}",
                 shell_arguments(&[name])
             );
             Problem::new(
@@ -72,7 +75,11 @@ fn describe(consumer: &Consumer, backlog: Backlog) -> Problem {
             let title = format!("A reader of stream \"{stream}\" is lagging");
             let text = format!(
                 "{client_id} is {age} behind, because it is too slow or stuck. It misses the messages that the stream \
-                 deletes before it gets to them. Speed it up, or restart it. `dunlin streams show {}` lists all readers.",
+                 deletes before it gets to them. Speed it up, or restart it. Messages that it has not acknowledged, of all \
+                 its subscriptions: {}. `dunlin client {}` shows these as in flight. The LAG in `dunlin streams show {}` \
+                 leaves them out.",
+                format_thousands(backlog.inflight as u64),
+                shell_arguments(&[client_id]),
                 shell_arguments(&[stream])
             );
             Problem::new(
@@ -120,6 +127,32 @@ fn describe(consumer: &Consumer, backlog: Backlog) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lagging_reader_has_its_unacknowledged_messages() {
+        let reader = Consumer::Reader {
+            stream: "log".into(),
+            client_id: "a b".into(),
+        };
+        let backlog = Backlog {
+            inflight: 20,
+            ..Backlog::default()
+        };
+        let text = describe(&reader, backlog).text;
+        assert!(text.contains(": 20. `dunlin client 'a b'`"), "{text}");
+    }
+
+    #[test]
+    fn a_lagging_queue_says_if_its_numbers_are_partial() {
+        for is_partial in [false, true] {
+            let backlog = Backlog {
+                is_partial,
+                ..Backlog::default()
+            };
+            let text = describe(&Consumer::Queue("jobs".into()), backlog).text;
+            assert_eq!(text.ends_with(PARTIAL_NOTE), is_partial, "{text}");
+        }
+    }
 
     #[test]
     fn three_subscribers_are_named_and_each_stream_once() {

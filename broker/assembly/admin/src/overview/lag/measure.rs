@@ -70,7 +70,7 @@ impl LagMeter {
 }
 
 /// Measures the consumers of a queue, given the merged state of its partitions on this node.
-pub fn measure_queue(admin: &Admin, status: &FeedStatus) {
+pub fn measure_queue(admin: &Admin, status: &FeedStatus, is_partial: bool) {
     // Queues that are blocked or have no consumers have their own alarms.
     if status.id.kind() != FeedKind::Queue || status.consumers.is_empty() || status.is_blocked {
         return;
@@ -78,6 +78,8 @@ pub fn measure_queue(admin: &Admin, status: &FeedStatus) {
     let backlog = Backlog {
         age_seconds: status.waiting_since_ms.map_or(0, seconds_since),
         messages: status.messages,
+        is_partial,
+        ..Backlog::default()
     };
     observe(admin, Consumer::Queue(status.id.name().into()), backlog);
 }
@@ -93,6 +95,7 @@ fn measure_bridges(admin: &Admin) {
         let backlog = Backlog {
             age_seconds: age_seconds.saturating_sub(delay.as_secs()),
             messages: bridge.queued as u64,
+            ..Backlog::default()
         };
         let consumer = Consumer::Bridge {
             kind: bridge.stats.kind,
@@ -126,6 +129,8 @@ async fn measure_client(admin: &Admin, session: &Session) {
         let backlog = Backlog {
             age_seconds: seconds_since(waiting.oldest_ms),
             messages: waiting.history,
+            inflight: details.inflight,
+            ..Backlog::default()
         };
         let client_id = client_id.clone();
         observe(admin, Consumer::Reader { stream, client_id }, backlog);
@@ -154,6 +159,7 @@ fn backlog_of_session(admin: &Admin, session: &Session, details: &ConnectionDeta
     Backlog {
         age_seconds: oldest_ms.map_or(0, seconds_since),
         messages: (session.queue_len() + details.inflight) as u64,
+        ..Backlog::default()
     }
 }
 
