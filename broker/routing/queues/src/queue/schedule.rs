@@ -39,7 +39,7 @@ pub(super) struct Schedule {
     pub totals: Totals,
     /// Deliveries in `totals` that never reached their consumer. The next ones take their place, because Prometheus
     /// takes a counter that decreases for one that has restarted.
-    unsent_deliveries: u64,
+    pub unsent_deliveries: u64,
     /// Results that the caller must carry out and remove.
     pub effects: PendingQueueActions,
     /// Consumers for which the last [`Schedule::assign`] had no more messages.

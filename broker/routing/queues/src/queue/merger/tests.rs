@@ -363,7 +363,8 @@ fn a_draining_partition_adds_no_message_to_the_windows_of_busy_workers() {
     for _ in 0..100 {
         bench.work(SECOND, 1);
     }
-    let delivered = bench.partitions[0].totals.delivered;
+    let sent = |partition: &Schedule| partition.totals.delivered - partition.unsent_deliveries;
+    let sent_before = sent(&bench.partitions[0]);
     let outcome = loop {
         if let Poll::Ready(outcome) = bench.partitions[0].continue_draining(false, bench.now) {
             break outcome;
@@ -372,7 +373,7 @@ fn a_draining_partition_adds_no_message_to_the_windows_of_busy_workers() {
         assert!(bench.workers.iter().all(|worker| worker.held.len() == 64));
     };
     assert_eq!(outcome, Ok(()));
-    assert_eq!(bench.partitions[0].totals.delivered, delivered);
+    assert_eq!(sent(&bench.partitions[0]), sent_before);
 }
 
 #[test]
