@@ -243,13 +243,16 @@ alarm_kinds! {
         "Repair its destination. `dunlin bridges` shows the error and the queue."
     BridgeQueueFull: Critical, Bridge, 0 min, [Same(BridgeDisconnected), Local(DiskFull)]
         "The queue of a bridge, webhook or connector is full"
-        "Speed up its destination, or raise the limit. `dunlin alarms` says what happens to new messages."
+        "Speed up its destination, raise the limit, or end the session of a removed one. `dunlin alarms` says what happens to new messages."
     BridgeQueueNearlyFull: Warning, Bridge, 0 min, [Same(BridgeDisconnected), Same(BridgeQueueFull)]
         "The queue of a bridge, webhook or connector is nearly full"
         "Speed up its destination, or raise the limit. `dunlin bridges` shows when the queue will be full."
     BridgeLagging: Warning, Bridge, 0 min, [Same(BridgeDisconnected), Same(BridgeQueueNearlyFull), Local(MajorityLost)]
         "Messages for a bridge, webhook or connector keep ageing"
         "Speed up its destination. `dunlin bridges` shows the queue, and any message that blocks it."
+    BridgeRemoved: Warning, Bridge, 0 min, []
+        "A removed bridge, webhook or connector still collects messages"
+        "Configure it again, or end its session with the command in `dunlin alarms`."
     BridgeDeadLetters: Warning, Bridge, 0 min, [Same(BridgeDisconnected)]
         "A bridge, webhook or connector has dead letters"
         "List them with `dunlin bridges --dead-letters NAME`, and retry or discard them."

@@ -96,7 +96,7 @@ responses! {
         pub kind: Option<String>,
         /// Client ID of a bridge on the remote broker; null for webhooks and connectors.
         pub remote_client_id: Option<Option<String>>,
-        /// `working`, `failing`, `connecting`, or `idle` before the first request of a webhook has ended.
+        /// `working`, `failing`, `connecting`, or `idle` if a webhook has had no successful request and has nothing to retry.
         pub state: Option<String>,
         /// Number of messages that wait for the remote system, including those in flight.
         pub queued_messages: Option<u64> => sum_if_known,

@@ -68,7 +68,7 @@ fn queue_problem(router: &Router, name: &str, mut sessions: Vec<Arc<Session>>) -
     let (kind, state) = if is_full {
         (AlarmKind::BridgeQueueFull, "its queue is full")
     } else {
-        (AlarmKind::BridgeLagging, "still has a queue")
+        (AlarmKind::BridgeRemoved, "still has a queue")
     };
     let ids = sessions.iter().map(|session| &*session.client_id);
     let messages: usize = ids.clone().map(|id| router.pending_messages(id)).sum();
