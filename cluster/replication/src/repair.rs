@@ -81,11 +81,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
     /// Repairs the first `limit` bytes of a segment, and returns whether the segment is intact. The log may be in use
     /// beyond these bytes.
     pub async fn repair_segment(&mut self, segment: u64, limit: u64) -> io::Result<bool> {
+        let mut fetched = Vec::new();
         for source in self.sources.values_mut() {
             if is_segment_intact(self.local.disk, segment)? {
                 return Ok(true);
             }
-            self.local.patch(source, segment, limit).await?;
+            fetched.extend(self.local.fetch(source, segment, limit).await?);
+            self.local.patch(&fetched, segment, limit)?;
         }
         is_segment_intact(self.local.disk, segment)
     }
@@ -249,20 +251,27 @@ struct LocalCopy<'a> {
     changed: BTreeSet<u64>,
 }
 
+/// A segment of another copy, with the terms on which [`LogPatcher`] may use it.
+struct FetchedSegment {
+    image: SegmentImage,
+    is_same_history: bool,
+    kept_until: LogOffset,
+}
+
 impl LocalCopy<'_> {
-    async fn patch(
-        &mut self,
+    async fn fetch(
+        &self,
         source: &mut RemoteCopy<impl AsyncRead + AsyncWrite + Unpin>,
         segment: u64,
         limit: u64,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<FetchedSegment>> {
         let are_current = self.is_current && source.is_current;
         let is_same_history = are_current || {
             let common = self.compare_headers(source).await?;
             common.is_remote_segment_in_local_history(segment, source.oldest)
         };
         let Some(image) = source.fetch(segment, limit).await else {
-            return Ok(());
+            return Ok(None);
         };
         // Unreadable local bytes before `kept_until` are only overwritten if they can be restored completely, because
         // they may be the only copy of acknowledged changes. If this node is serving clients from the log, nothing is
@@ -273,7 +282,25 @@ impl LocalCopy<'_> {
         } else {
             acknowledged_end(self.disk, &LogEnd::examine(self.disk)?, source).await?
         };
-        if LogPatcher(self.disk).patch(&image, is_same_history, limit, kept_until)? {
+        Ok(Some(FetchedSegment {
+            image,
+            is_same_history,
+            kept_until,
+        }))
+    }
+
+    /// Patches a segment with all fetched copies at once, because an unreadable block is only written when it is whole.
+    fn patch(&mut self, fetched: &[FetchedSegment], segment: u64, limit: u64) -> io::Result<()> {
+        // Each of these offsets is an upper bound for the acknowledged changes.
+        let Some(kept_until) = fetched.iter().map(|copy| copy.kept_until).min() else {
+            return Ok(());
+        };
+        let others = Vec::from_iter(
+            fetched
+                .iter()
+                .map(|copy| (&copy.image, copy.is_same_history)),
+        );
+        if LogPatcher(self.disk).patch_from_all(segment, &others, limit, kept_until)? {
             self.changed.insert(segment);
         }
         Ok(())

@@ -270,11 +270,18 @@ impl SegmentImage {
         end: u64,
     ) -> Vec<(u64, &[u8])> {
         let (end, mut kept_blocks) = (end.min(self.len()), Vec::new());
+        self.restored.sort_by_key(|range| range.start);
         for &sector in self.unreadable.range(..end) {
             let sector_end = end.min(sector + SECTOR_BYTES);
-            let covers = |range: &Range<u64>| range.start <= sector && sector_end <= range.end;
+            // Several copies may each have supplied a part of the sector.
+            let mut restored_until = sector;
+            for range in &self.restored {
+                if range.contains(&restored_until) {
+                    restored_until = range.end;
+                }
+            }
             let block = sector - sector % BLOCK_BYTES;
-            if !self.restored.iter().any(covers) && self.changed.remove(&block) {
+            if restored_until < sector_end && self.changed.remove(&block) {
                 kept_blocks.push(block);
             }
         }

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::io;
 
 use crate::disk::{Disk, SyncPoint};
-use crate::format::{SegmentKind, file_name};
+use crate::format::{SegmentHeader, SegmentKind, file_name};
 use crate::image::{SegmentImage, header_of, segment_numbers};
 use crate::kept_headers::KeptHeaders;
 use crate::merge::Comparison;
@@ -32,38 +32,39 @@ impl LogPatcher<'_> {
         limit: u64,
         kept_until: LogOffset,
     ) -> io::Result<bool> {
-        let mut own = SegmentImage::read_for_repair(self.0, other.number, limit)?;
-        let next_header = match header_of(self.0, other.number + 1)? {
+        self.patch_from_all(other.number, &[(other, is_same_history)], limit, kept_until)
+    }
+
+    /// Like [`LogPatcher::patch`], but combines several copies of a segment, each with its `is_same_history`, before it
+    /// writes. Together they may supply an unreadable block of which each has only a part.
+    pub fn patch_from_all(
+        &self,
+        segment: u64,
+        others: &[(&SegmentImage, bool)],
+        limit: u64,
+        kept_until: LogOffset,
+    ) -> io::Result<bool> {
+        let mut own = SegmentImage::read_for_repair(self.0, segment, limit)?;
+        let next_header = match header_of(self.0, segment + 1)? {
             Some(header) => Some(header),
-            None => KeptHeaders::read(self.0)?.header(other.number + 1),
+            None => KeptHeaders::read(self.0)?.header(segment + 1),
         };
         let next = next_header.map(|header| header.first);
-        let comparison = Comparison::new(&own, other);
-        let cannot_fork = other.header().is_some_and(|header| {
-            // The next header identifies the segment even if nothing is left of the local file.
-            let is_same_segment = own.has_header_of(other)
-                || comparison.shared_bytes > 0
-                || next_header.is_some_and(|next| next.is_created_after(&header));
-            is_same_segment && (header.ends_on_reopen || header.kind == SegmentKind::Attachment)
-        });
-        let closes_gaps = next.is_some_and(|next| comparison.has_all_batches_before_position(next));
-        // The newest segment of an open log has no next header, but each batch up to its end belongs to the log.
-        let has_known_end = limit != u64::MAX;
-        let trusted = if is_same_history || cannot_fork && (closes_gaps || has_known_end) {
-            limit
-        } else {
-            limit.min(comparison.shared_bytes)
-        };
-        comparison.restore_batches(&mut own, other, trusted, next.unwrap_or(u64::MAX));
+        // Copies with the same history come first, because their batches may prove the history of the others.
+        let mut others = others.to_vec();
+        others.sort_by_key(|&(_, is_same_history)| !is_same_history);
+        for (other, is_same_history) in others {
+            restore_trusted_batches(&mut own, other, is_same_history, limit, next_header);
+        }
         clear_unused_space(&mut own, next);
         let withheld = own.skip_unreadable_blocks_and_return_unsaved_bytes(
-            match other.number.cmp(&kept_until.segment) {
+            match segment.cmp(&kept_until.segment) {
                 Ordering::Less => u64::MAX,
                 Ordering::Equal => kept_until.offset,
                 Ordering::Greater => 0,
             },
         );
-        withheld::save(self.0, other.number, &withheld)?;
+        withheld::save(self.0, segment, &withheld)?;
         self.save(own)
     }
 
@@ -130,6 +131,34 @@ impl LogPatcher<'_> {
         }
         Ok(())
     }
+}
+
+/// Copies the batches of `other` that belong to the history of `own`. `next_header` is that of the next local segment.
+fn restore_trusted_batches(
+    own: &mut SegmentImage,
+    other: &SegmentImage,
+    is_same_history: bool,
+    limit: u64,
+    next_header: Option<SegmentHeader>,
+) {
+    let next = next_header.map(|header| header.first);
+    let comparison = Comparison::new(own, other);
+    let cannot_fork = other.header().is_some_and(|header| {
+        // The next header identifies the segment even if nothing is left of the local file.
+        let is_same_segment = own.has_header_of(other)
+            || comparison.shared_bytes > 0
+            || next_header.is_some_and(|next| next.is_created_after(&header));
+        is_same_segment && (header.ends_on_reopen || header.kind == SegmentKind::Attachment)
+    });
+    let closes_gaps = next.is_some_and(|next| comparison.has_all_batches_before_position(next));
+    // The newest segment of an open log has no next header, but each batch up to its end belongs to the log.
+    let has_known_end = limit != u64::MAX;
+    let trusted = if is_same_history || cannot_fork && (closes_gaps || has_known_end) {
+        limit
+    } else {
+        limit.min(comparison.shared_bytes)
+    };
+    comparison.restore_batches(own, other, trusted, next.unwrap_or(u64::MAX));
 }
 
 /// Overwrites damage behind the last batch of a finished segment. `next` is the first position of the next segment.

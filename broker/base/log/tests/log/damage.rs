@@ -42,6 +42,34 @@ fn a_repair_from_a_shorter_copy_does_not_hide_an_unreadable_end() {
 }
 
 #[test]
+fn an_unreadable_block_is_restored_from_copies_that_each_have_a_part_of_it() {
+    let (intact, expected) = written_log(40, 8192);
+    let shorter = SegmentImage::read_until(&intact, 1, 1500).unwrap();
+    let mut bytes = SegmentImage::read(&intact, 1).unwrap().bytes().to_vec();
+    bytes[512..1024].fill(0);
+    let with_gap = SegmentImage::new(1, bytes);
+    let kept_until = LogEnd::examine(&intact).unwrap().valid;
+    let (outdated, current) = ((&shorter, false), (&with_gap, true));
+    for copies in [[outdated, current], [current, outdated]] {
+        let disk = FaultyDisk::with_content(&intact, 1);
+        disk.damage(FIRST, &FileDamage::Unreadable(0..2048));
+        let patcher = LogPatcher(&disk);
+        for (other, is_same_history) in copies {
+            patcher
+                .patch(other, is_same_history, u64::MAX, kept_until)
+                .unwrap();
+            assert!(!SegmentImage::read(&disk, 1).unwrap().has_header());
+        }
+        assert!(
+            patcher
+                .patch_from_all(1, &copies, u64::MAX, kept_until)
+                .unwrap()
+        );
+        assert_eq!(open(disk, options()).unwrap().1, expected);
+    }
+}
+
+#[test]
 fn an_unaligned_read_loses_only_the_bad_sector() {
     let disk = FaultyDisk::new(1);
     let file = disk.create(FIRST).unwrap();
