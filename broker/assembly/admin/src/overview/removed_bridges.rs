@@ -35,7 +35,10 @@ pub fn find(admin: &Admin) -> Vec<Problem> {
     }
     let mut problems = Vec::from_iter(names.into_iter().map(dead_letters_problem));
     for (name, sessions) in sessions {
-        problems.push(queue_problem(&admin.router, name, sessions));
+        // The failed node may have systems that are not configured on the machine of its failover instance.
+        if !running.at_start.is_failover || has_full_queue(&admin.router, &sessions) {
+            problems.push(queue_problem(&admin.router, name, sessions));
+        }
     }
     problems
 }
@@ -57,15 +60,18 @@ fn sessions_by_system<'a>(
     systems
 }
 
-/// Advises ending the sessions, because a purge would keep their subscriptions.
-fn queue_problem(router: &Router, name: &str, mut sessions: Vec<Arc<Session>>) -> Problem {
-    sessions.sort_by_key(|session| session.client_id.clone());
-    let is_full = sessions.iter().any(|session| {
+fn has_full_queue(router: &Router, sessions: &[Arc<Session>]) -> bool {
+    sessions.iter().any(|session| {
         router
             .outcome_if_queue_is_full(session, Qos::AtLeastOnce)
             .is_some()
-    });
-    let (kind, state) = if is_full {
+    })
+}
+
+/// Advises ending the sessions, because a purge would keep their subscriptions.
+fn queue_problem(router: &Router, name: &str, mut sessions: Vec<Arc<Session>>) -> Problem {
+    sessions.sort_by_key(|session| session.client_id.clone());
+    let (kind, state) = if has_full_queue(router, &sessions) {
         (AlarmKind::BridgeQueueFull, "its queue is full")
     } else {
         (AlarmKind::BridgeRemoved, "still has a queue")
