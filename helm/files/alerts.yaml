@@ -39,7 +39,7 @@ groups:
           label_replace(last_over_time(dunlin_node_info{failover_for="",job="dunlin"}[1d]), "subject", "$1", "node", "(.*)")
           and on (node) dunlin_cluster_link_up{job="dunlin"} == 1
           unless on (node) min_over_time(dunlin_cluster_link_up{job="dunlin"}[5m]) == 0
-          unless on (subject) dunlin_alarm{kind="node_unreachable",job="dunlin"})
+          unless on (subject) dunlin_alarm{kind=~"node_unreachable|cluster_sessions",job="dunlin"})
         for: 40s
         labels: { severity: critical }
         annotations:
@@ -51,7 +51,7 @@ groups:
           up{job="dunlin"} unless on (instance) dunlin_uptime_seconds{job="dunlin"}
           unless on (instance) (
           label_replace(last_over_time(dunlin_node_info{failover_for="",job="dunlin"}[1d]), "subject", "$1", "node", "(.*)")
-          and on (subject) dunlin_alarm{kind="node_unreachable",job="dunlin"})
+          and on (subject) dunlin_alarm{kind=~"node_unreachable|cluster_sessions",job="dunlin"})
           unless on (instance) ALERTS{alertname="DunlinNodeSilent",alertstate="firing",job="dunlin"}
           unless on () dunlin_alarm{kind="majority_lost",job="dunlin"}
           and on () dunlin_uptime_seconds{job="dunlin"}

@@ -58,7 +58,7 @@ spec:
         - alert: DunlinNodesMissing
           expr: >-
             count by (namespace, job) (up{ {{- $pods -}} }) < {{ $.Values.replicas }}
-            unless on () dunlin_alarm{kind=~"node_unreachable|majority_lost",{{ $pods }}}
+            unless on () dunlin_alarm{kind=~"node_unreachable|cluster_sessions|majority_lost",{{ $pods }}}
             and on () dunlin_uptime_seconds{ {{- $pods -}} }
           for: 10m
           labels: { severity: warning }

@@ -118,6 +118,8 @@ def silent_nodes_give_one_alert(site):
     site.expect(one_failed, "12m", scrape_fails)
     for subject, others in [("node-2", []), ("node-7", [scrape_fails])]:
         site.expect(one_failed | site.alarm(0, "node_unreachable", subject), "12m", alarm_alert("node_unreachable", subject), *others)
+    sessions = "cluster_sessions", "node-2"
+    site.expect(one_failed | site.alarm(0, *sessions), "12m", alarm_alert(*sessions))
     two_failed = one_failed | site.failed_node(1)
     majority = "majority_lost", "node-1, node-2"
     site.expect(two_failed | site.alarm(0, *majority), "12m", alarm_alert(*majority))
