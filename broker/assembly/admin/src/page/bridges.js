@@ -75,7 +75,7 @@ const purge = ({ name, node }) => confirmAction(`Purge the queue of ${name}?`, [
 /** Returns the icon and the label for the state of a remote system. */
 const condition = (one) => ({
   working: one.queue_full ? ["warn", "Queue full"] : one.blocking_message ? ["warn", "Retrying a message"] : ["on", "Working"],
-  idle: ["away", "No request yet"], connecting: ["away", "Connecting"],
+  idle: ["away", "Idle"], connecting: ["away", "Connecting"],
   failing: ["bad", { webhook: "Requests fail", connector: "Failing" }[one.kind] ?? "Not connected"],
 })[one.state ?? (one.connected ? "working" : "failing")];
 
