@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dunlin_meta::{ClusterState, StoreId};
+use dunlin_meta::StoreId;
 
 use super::device::Device;
 use super::feed_clients::FeedClient;
+use super::world::World;
 use super::{RECOVERY_TIMEOUT, Run, SETTLE_TIME, stores};
 use crate::time::SimTime;
 use crate::violation::{Violation, ViolationKind};
@@ -14,6 +15,9 @@ use crate::violation::{Violation, ViolationKind};
 /// Time within which the next session must leave the store of a removed node, or the cluster must recover after the last
 /// one. It covers the pause of a queue or stream after a failed move, which is four times as long as that move.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time within which a store that was in place must have all its replicas again, while moves prolong the recovery. Even
+/// without a fault, the slowest simulated network can delay a replica for so long that it becomes outdated.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limits of a recovery.
 struct Deadline {
@@ -24,6 +28,8 @@ struct Deadline {
     for_moves: SimTime,
     /// Lowest number of sessions so far in the store of each removed node.
     fewest_sessions: BTreeMap<StoreId, usize>,
+    /// Latest time at which each store was served by its node with all its replicas.
+    in_place_at: BTreeMap<StoreId, SimTime>,
 }
 
 impl Deadline {
@@ -32,15 +38,28 @@ impl Deadline {
             for_nodes: end,
             for_moves: end,
             fewest_sessions: BTreeMap::new(),
+            in_place_at: BTreeMap::new(),
         }
     }
 
-    fn observe(&mut self, state: &ClusterState, now: SimTime) {
+    fn observe(&mut self, world: &World) {
+        let Some(state) = world.cluster.state() else {
+            return;
+        };
+        let now = world.cluster.now;
         for (store, _) in state.stores() {
             if state.preferred_owner(store).is_none() {
                 self.record_sessions_of_removed_node(store, state.session_count(store), now);
+            } else if stores::reason_not_in_place(world, store).is_none() {
+                self.in_place_at.insert(store, now);
             }
         }
+    }
+
+    /// Returns whether the store was in place so recently that a replica may still be catching up.
+    fn may_lack_replica(&self, store: StoreId, now: SimTime) -> bool {
+        let in_place_at = self.in_place_at.get(&store);
+        in_place_at.is_some_and(|at| now <= *at + CATCH_UP_TIMEOUT)
     }
 
     /// Extends the time for moves if the store has fewer sessions than ever, which can't happen endlessly.
@@ -77,13 +96,11 @@ impl Run {
     fn wait_for_recovery(&mut self, deadline: &mut Deadline) -> Result<(), Violation> {
         while let Some(problem) = self.reason_not_yet_recovered() {
             let now = self.world.cluster.now;
-            if let Some(state) = self.world.cluster.state() {
-                deadline.observe(state, now);
-            }
+            deadline.observe(&self.world);
             let overdue = if now > deadline.for_moves {
                 Some(problem)
             } else if now > deadline.for_nodes {
-                self.reason_nodes_not_recovered()
+                self.reason_nodes_not_recovered(|store| deadline.may_lack_replica(store, now))
             } else {
                 None
             };
@@ -114,7 +131,7 @@ impl Run {
 
     /// Returns why the cluster has not recovered yet, or `None` if it has.
     fn reason_not_yet_recovered(&self) -> Option<String> {
-        self.reason_nodes_not_recovered()
+        self.reason_nodes_not_recovered(|_| false)
             .or_else(|| self.clients.reason_not_yet_recovered())
             .or_else(|| stores::reason_not_yet_recovered(&self.world))
             .or_else(|| self.watchers.reason_not_yet_recovered())
@@ -128,7 +145,10 @@ impl Run {
     }
 
     /// Returns which node is not ready or doesn't have its store in place, or `None` if there is none.
-    fn reason_nodes_not_recovered(&self) -> Option<String> {
+    fn reason_nodes_not_recovered(
+        &self,
+        may_lack_replica: impl Fn(StoreId) -> bool,
+    ) -> Option<String> {
         let world = &self.world;
         if let Some(node) = (0..world.max_members).find(|node| !world.is_ready(*node)) {
             return Some(format!("node {node} is not ready"));
@@ -137,13 +157,29 @@ impl Run {
         let stores = state.stores().map(|(store, _)| store);
         stores
             .filter(|store| state.preferred_owner(*store).is_some())
-            .find_map(|store| stores::reason_not_in_place(world, store))
+            .find_map(|store| {
+                if may_lack_replica(store) {
+                    stores::reason_not_served_by_its_node(world, store)
+                } else {
+                    stores::reason_not_in_place(world, store)
+                }
+            })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_store_that_was_just_in_place_may_lack_a_replica() {
+        let [store, other] = [1, 2].map(|id| StoreId::new(id).expect("the number is valid"));
+        let mut deadline = Deadline::new(RECOVERY_TIMEOUT);
+        deadline.in_place_at.insert(store, SimTime::from_secs(61));
+        assert!(deadline.may_lack_replica(store, SimTime::from_secs(66)));
+        assert!(!deadline.may_lack_replica(store, SimTime::from_secs(67)));
+        assert!(!deadline.may_lack_replica(other, SimTime::from_secs(62)));
+    }
 
     #[test]
     fn only_progress_of_a_removal_extends_the_deadline() {

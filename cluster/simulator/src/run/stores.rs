@@ -81,10 +81,19 @@ pub fn reason_not_yet_recovered(world: &World) -> Option<String> {
 
 /// Returns why a store is not served by its node with all its replicas, or `None` if it is.
 pub fn reason_not_in_place(world: &World, id: StoreId) -> Option<String> {
+    reason_not_served_by_its_node(world, id).or_else(|| {
+        let store = world.cluster.state()?.store(id)?;
+        let copies = world.cluster.environment.settings.replication.copies;
+        let lacks_replica = store.followers.len() + 1 < copies.min(world.max_members);
+        lacks_replica.then(|| format!("store {id} has too few replicas"))
+    })
+}
+
+/// Returns why a store is not served by its node, or `None` if it is.
+pub fn reason_not_served_by_its_node(world: &World, id: StoreId) -> Option<String> {
     let cluster = &world.cluster;
     let state = cluster.state()?;
     let store = state.store(id)?;
-    let copies = cluster.environment.settings.replication.copies;
     let problem = if !cluster.is_served(id) {
         "is not served"
     } else if state
@@ -92,8 +101,6 @@ pub fn reason_not_in_place(world: &World, id: StoreId) -> Option<String> {
         .is_some_and(|it| it.node.id != store.owner)
     {
         "has not returned to its node"
-    } else if store.followers.len() + 1 < copies.min(world.max_members) {
-        "has too few replicas"
     } else {
         return None;
     };
