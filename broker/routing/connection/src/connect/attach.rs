@@ -256,16 +256,14 @@ impl ConnectingClient {
         let is_reported =
             is_moving && Presence(&worker.router).track_connection_again_if_online(session);
         let presence = limits.presence.as_ref().filter(|_| !is_reported);
-        if presence.is_some() {
-            worker
-                .dispatch
-                .borrow_mut()
-                .report_offline_if_connection_node_failed(&session.client_id, true);
-        }
-        pending_acks_of_earlier_connections(&worker.router, session).await;
         let Some(source) = presence else {
+            pending_acks_of_earlier_connections(&worker.router, session).await;
             return true;
         };
+        worker
+            .dispatch
+            .borrow_mut()
+            .report_offline_if_connection_node_failed(&session.client_id, true);
         Box::pin(presence::report_connect(
             self,
             source,

@@ -30,6 +30,14 @@ pub(super) async fn report_connect(
 ) -> bool {
     let router = &connecting.worker.router;
     let dispatch = &connecting.worker.dispatch;
+    // The record must not be saved before this wait is over. If this node failed, different nodes could adopt the
+    // records of two connections, and would publish their events in any order.
+    let earlier = router
+        .cluster()
+        .and_then(|cluster| cluster.pending_acks_of_earlier_connections(&session.client_id));
+    if !wait_for_commit_and_acks(connecting, session, earlier, Commit::default()).await {
+        return false;
+    }
     let mut record = presence_record(connecting, source, client, principal);
     add_details(connecting, content, principal, &mut record);
     let saved = Presence(router).prepare_connect_record(session, &mut record);
