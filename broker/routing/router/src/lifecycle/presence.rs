@@ -207,6 +207,11 @@ impl Dispatch {
     /// Publishes a client's connect event. Returns the position in the store's log that CONNACK must wait for.
     pub fn report_connect(&mut self, session: &Session, record: &mut PresenceRecord) -> Commit {
         record.is_connect_pending = false;
+        if self.router().cluster().is_some() {
+            // The connection may move to another node. If that one fails, `RepeatFilter` must know that the subscribers
+            // here need the disconnect.
+            self.router().presence.seen.lock().add(record);
+        }
         let (messages, state) = self.event_messages(record, session.id);
         let commit = self.publish_in_order(&messages, Origin::Untracked);
         let presence = Presence(self.router());

@@ -2,6 +2,7 @@
 
 mod commits;
 mod other_nodes;
+mod presence;
 mod wills;
 
 use dunlin_journal::{Change, ReceivedRange};
