@@ -75,6 +75,7 @@ impl SessionMove {
         // A client with a clean session may have completed its CONNECT after the shutdown disconnected all clients. Its
         // will must be published before this node is marked as down, or a backup node could publish it again.
         node.finish_wills().await;
+        node.report_empty_queues();
         let SessionMove::Handover(handover) = self else {
             return_store_to_original_node(node, router).await;
             return None;

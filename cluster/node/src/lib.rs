@@ -96,6 +96,7 @@ pub use joining::retired::{
     archive_removed_node_data, has_instance_setting_changed, record_instance, retire,
 };
 pub use joining::tokens::{MAX_TOKEN_NODES, TOKEN_LIFETIME};
+pub use messages::earlier_queues::EARLIER_QUEUES_TIMEOUT;
 pub use messages::retained::AwaitedReplica;
 pub use metadata::consensus::MetadataPreload;
 pub use metadata::deleted_stores::DeletedStore;

@@ -3,6 +3,7 @@
 pub(crate) mod barriers;
 mod confirmations;
 mod delayed_removals;
+pub(crate) mod earlier_queues;
 pub(crate) mod forwarder;
 pub(crate) mod groups;
 pub(crate) mod hashed_routes;

@@ -226,6 +226,7 @@ impl Node {
     /// Starts to mark this node as down in the metadata log and to stop the metadata thread. Does
     /// not wait for either.
     pub fn start_shutdown(&self) {
+        self.report_empty_queues();
         self.metadata.send(MetadataEvent::Stop);
     }
 

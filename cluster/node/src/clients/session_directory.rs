@@ -228,19 +228,14 @@ impl SessionDirectory {
     /// Returns whether the store with a client's persistent session will probably be served again within moments.
     pub fn is_session_available_soon(&self, client_id: &str) -> bool {
         let session = self.client_hash(client_id).and_then(|it| self.session(it));
-        session.is_some_and(|PersistentSession { store, .. }| {
-            let is_failing_over = self
-                .failing_over
-                .get(&store)
-                .is_some_and(|until| Instant::now() < *until);
-            is_failing_over || self.is_store_available_soon(store)
-        })
+        session.is_some_and(|session| self.is_store_available_soon(session.store))
     }
 
-    /// Returns whether a session store will probably be served again within moments, even without a takeover.
-    fn is_store_available_soon(&self, store: StoreId) -> bool {
-        let expected = self.expected.get(&store);
-        expected.is_some_and(|expected| Instant::now() < expected.1)
+    /// Returns whether a session store will probably be served again within moments.
+    pub fn is_store_available_soon(&self, store: StoreId) -> bool {
+        let failover = self.failing_over.get(&store).map(|until| *until);
+        let expected = self.expected.get(&store).map(|expected| expected.1);
+        failover.max(expected) > Some(Instant::now())
     }
 
     /// Returns whether the given incarnation (period of ownership) of a session store ended with a planned shutdown of

@@ -108,6 +108,7 @@ impl Effects {
             }
             Change::Up { node, epoch } => {
                 self.peers.handle_node_up(node, epoch, state);
+                self.report_delivered_queues(node);
                 let is_independent = state.failover_parent(node).is_none()
                     && state.failover_parent(self.me) != Some(node);
                 self.wills
@@ -150,6 +151,7 @@ impl Effects {
                 self.peers.update_routes(store, &routes, state);
                 self.peers.update_store_link(store, state);
                 self.directory.remove_store(store);
+                self.routing.links.earlier_queues.remove(store);
                 self.sessions.drop_queue(store);
             }
             Change::StoreAssigned { store } => self.peers.update_owner(store, state),
@@ -209,6 +211,9 @@ impl Effects {
     }
 
     fn update_members(&self, state: &ClusterState, is_up: bool) {
+        // This comes first, because a failed node's clients can connect here as soon as `claims` has the new members.
+        let earlier_queues = &self.routing.links.earlier_queues;
+        earlier_queues.update(state, self.directory.own_store());
         self.directory.update_members(state);
         let mut members = LiveMembers::from_state(state);
         if !is_up {
@@ -228,6 +233,13 @@ impl Effects {
         self.claims
             .peer_connected(node, || self.sessions.connected_clients());
         self.wills.peer_connected(node);
+        self.report_delivered_queues(node);
+    }
+
+    fn report_delivered_queues(&self, node: NodeId) {
+        if let Some(own) = self.directory.own_store() {
+            self.routing.report_delivered_queues(own, node);
+        }
     }
 
     /// Sends messages, client IDs and wills that could not be sent before because links were full.

@@ -175,9 +175,9 @@ fn batches_and_their_answers_have_the_bytes_of_version_1() {
     else {
         panic!("a shared subscription without a free member");
     };
-    // Numbers of all frame types on the channel for messages. This file tests the encoding of types 1 to 9, and
+    // Numbers of all frame types on the channel for messages. This file tests the encoding of types 1 to 10, and
     // `frames.rs` that of types 16 to 38.
-    let kinds = (1..=9).chain(16..=23).chain(28..=38);
+    let kinds = (1..=10).chain(16..=23).chain(28..=38);
     expect_numbers(kinds.collect(), |kind| {
         read_message_frame(&[kind]).map(drop)
     });
@@ -335,4 +335,15 @@ fn the_usage_of_tenants_has_the_bytes_of_version_4() {
     assert_eq!(frame, golden("07 09 01 61 01 02 ac 02"));
     let read = read_message_frame(&frame);
     assert!(matches!(read, Ok(MessageFrame::Usage { store: 9, tenants }) if tenants == usage));
+}
+
+#[test]
+fn the_report_of_delivered_queues_has_the_bytes_of_version_7() {
+    let own = dunlin_meta::StoreId::new(9).expect("not 0");
+    let frame = crate::frames::messages::encode_queues_delivered(own, Epoch(300));
+    assert_eq!(frame, golden("0a 09 ac 02"));
+    let Ok(MessageFrame::QueuesDelivered { store, before }) = read_message_frame(&frame) else {
+        panic!("a report");
+    };
+    assert_eq!((store, before), (own, Epoch(300)));
 }

@@ -3,8 +3,8 @@
 use std::num::{NonZeroU16, NonZeroU64};
 
 use dunlin_codec::Qos;
-use dunlin_meta::Epoch;
 use dunlin_meta::wire::{DecodeError, Reader, Wire, put_bytes};
+use dunlin_meta::{Epoch, StoreId};
 use dunlin_router::ports::MemberCounts;
 use dunlin_router::{Partition, QueueFillLevel, Recipients, TenantUsage};
 use dunlin_session::{MessageNumber, MessageParts, Provenance, SessionId};
@@ -45,6 +45,8 @@ const KIND_USAGE: u8 = 7;
 const KIND_REFUSE_PARTITION: u8 = 8;
 /// First byte of a batch whose header ends with the number of its first message.
 const KIND_NUMBERED_BATCH: u8 = 9;
+/// First byte of [`MessageFrame::QueuesDelivered`].
+const KIND_QUEUES_DELIVERED: u8 = 10;
 const HAS_EXPIRY: u8 = 8;
 const RETAIN: u8 = 4;
 const HAS_SHARED_SUBSCRIPTION: u8 = 16;
@@ -115,6 +117,8 @@ pub(crate) enum MessageFrame<'f> {
         store: u16,
         tenants: Vec<(&'f str, TenantUsage)>,
     },
+    /// Reports that other nodes have all messages that the sender's store has queued for them before an epoch.
+    QueuesDelivered { store: StoreId, before: Epoch },
     /// Confirms that the sender has stored all batches up to this number in a lane (an ordered
     /// sequence of batches). `epoch` is the epoch of the receiver, which sent the batches.
     Confirmed {
@@ -129,6 +133,13 @@ pub(crate) fn encode_confirmed(epoch: Epoch, thread: u16, number: u64) -> Vec<u8
     epoch.put(&mut out);
     thread.put(&mut out);
     number.put(&mut out);
+    out
+}
+
+pub(crate) fn encode_queues_delivered(store: StoreId, before: Epoch) -> Vec<u8> {
+    let mut out = vec![KIND_QUEUES_DELIVERED];
+    store.put(&mut out);
+    before.put(&mut out);
     out
 }
 
@@ -253,6 +264,10 @@ pub(crate) fn read_message_frame(frame: &[u8]) -> Result<MessageFrame<'_>, Decod
             }
             Ok(MessageFrame::Usage { store, tenants })
         }
+        KIND_QUEUES_DELIVERED => Ok(MessageFrame::QueuesDelivered {
+            store: input.read()?,
+            before: input.read()?,
+        }),
         KIND_CONFIRMED => Ok(MessageFrame::Confirmed {
             epoch: input.read()?,
             thread: input.read()?,

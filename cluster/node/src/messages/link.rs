@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 
 use crate::frames::control::BulkFrame;
 use crate::frames::encode;
-use crate::frames::messages::BatchHeader;
+use crate::frames::messages::{BatchHeader, encode_queues_delivered};
 use crate::messages::lane::{AwaitedConfirmation, LaneMode};
 use crate::messages::split_lane::{LARGE_MESSAGE_LANE_BIT, SplitLane};
 use crate::messages::window::Window;
@@ -476,6 +476,13 @@ impl Link {
         }
         self.small_window.tick();
         self.large_window.tick();
+    }
+
+    /// Tells the node that `store` has delivered the messages that it has queued before an epoch. If the report is lost,
+    /// the node's new publishers only wait longer.
+    pub fn report_delivered_queues(&self, store: StoreId, before: Epoch) {
+        let frame = encode_queues_delivered(store, before).into();
+        let _ = self.transport.send(self.node, Channel::Messages, 1, frame);
     }
 
     /// Sends encoded retained values to the node, which must be up. The result is complete when the node has them.

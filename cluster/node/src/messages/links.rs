@@ -8,6 +8,7 @@ use arc_swap::{ArcSwap, Guard};
 use dunlin_meta::{Epoch, NodeId};
 use dunlin_router::ports::PendingAcks;
 
+use crate::messages::earlier_queues::EarlierQueues;
 use crate::messages::link::Link;
 use crate::messages::reconnects::Reconnects;
 
@@ -22,6 +23,7 @@ pub(crate) struct Links {
     lacks_store: AtomicBool,
     by_node: ArcSwap<BTreeMap<NodeId, Arc<Link>>>,
     pub reconnects: Reconnects,
+    pub earlier_queues: Arc<EarlierQueues>,
 }
 
 impl Links {

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
-use dunlin_meta::{Interest, NodeId, RouteName, StoreId};
+use dunlin_meta::{Epoch, Interest, NodeId, RouteName, StoreId};
 use dunlin_time::Clock;
 use dunlin_topic::SubscriptionIndex;
 use parking_lot::Mutex;
 
 use crate::clients::queued::QueuedClients;
+use crate::messages::earlier_queues::QUEUE_REPORTS_VERSION;
 use crate::messages::groups::RemoteGroups;
 use crate::messages::hashed_routes::HashedRoutes;
 use crate::messages::link::Link;
@@ -64,6 +65,17 @@ impl RoutingTable {
     #[inline]
     pub fn version(&self) -> u16 {
         self.version.load(Ordering::Relaxed)
+    }
+
+    /// Sends the latest report about the queues of this node's store to another node, if there is one.
+    pub fn report_delivered_queues(&self, own: StoreId, node: NodeId) {
+        let before = self.links.earlier_queues.delivered_before(own);
+        if self.version() >= QUEUE_REPORTS_VERSION
+            && before > Epoch(0)
+            && let Some(link) = self.links.get(node)
+        {
+            link.report_delivered_queues(own, before);
+        }
     }
 
     /// Returns this node's store, if other nodes can rely on it to keep the retained messages that are published here.

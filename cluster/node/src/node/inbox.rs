@@ -147,6 +147,10 @@ impl MessageHandler {
                     router.tenants().account(name).report(store, usage, now);
                 }
             }
+            MessageFrame::QueuesDelivered { store, before } => {
+                let earlier_queues = &self.routing.links.earlier_queues;
+                earlier_queues.record_report(store, before);
+            }
             MessageFrame::Claim(frame) => self.claims.receive(from, frame),
             MessageFrame::Will(frame) => self.wills.receive(from, frame),
         }

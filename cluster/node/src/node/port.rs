@@ -187,6 +187,14 @@ impl ports::Cluster for Node {
         })
     }
 
+    fn awaits_earlier_queues(&self) -> bool {
+        self.routing.links.earlier_queues.are_awaited()
+    }
+
+    fn wait_for_earlier_queues(&self) -> Option<Arc<PendingAcks>> {
+        self.routing.links.earlier_queues.wait()
+    }
+
     fn flush(&self) -> ports::Flush<'_> {
         Box::pin(async move {
             if let Some(router) = self.router.upgrade() {

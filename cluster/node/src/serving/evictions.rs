@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use dunlin_router::{Dispatch, Router, drain_node_queue};
 use tokio::task::spawn_local;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::clients::attaching::Eviction;
 use crate::clients::stored_sessions::store_of_queue;
+use crate::messages::earlier_queues::EARLIER_QUEUES_TIMEOUT;
 use crate::node::Node;
 
 /// Timeout for other nodes to confirm the will of a session that is being ended, and for the disk
@@ -46,12 +47,20 @@ pub async fn run_evictions(node: Arc<Node>, router: Arc<Router>, dispatch: Rc<Re
 
 /// Waits briefly until the messages of a client's ended sessions have left this node's queues. Returns whether they have.
 pub(super) async fn wait_for_queued_messages(node: &Node, client_id: &str) -> bool {
-    let delivered = async {
-        while node.claims().queued.contains(client_id) {
-            sleep(QUEUED_MESSAGES_POLL_INTERVAL).await;
+    let start = Instant::now();
+    while node.claims().queued.contains(client_id) {
+        // No client is relayed to a node that stops, so only waiting keeps its messages in order.
+        let limit = if node.is_draining() {
+            EARLIER_QUEUES_TIMEOUT
+        } else {
+            QUEUED_MESSAGES_TIMEOUT
+        };
+        if start.elapsed() >= limit {
+            return false;
         }
-    };
-    timeout(QUEUED_MESSAGES_TIMEOUT, delivered).await.is_ok()
+        sleep(QUEUED_MESSAGES_POLL_INTERVAL).await;
+    }
+    true
 }
 
 async fn evict(

@@ -25,6 +25,7 @@ pub fn serve_peers(node: &Arc<Node>, router: &Arc<Router>, dispatch: &Rc<RefCell
         node.clone(),
         router.clone(),
     ));
+    spawn_local(node.clone().report_earlier_queues(router.clone()));
     spawn_local(release_ids_of_offline_clients(node.clone(), router.clone()));
     spawn_local(announce_refusals(node.clone(), router.clone()));
     spawn_local(report_usage(node.clone(), router.clone()));

@@ -73,7 +73,8 @@ pub(crate) fn apply_command(state: &mut ClusterState, from: u64, command: Comman
     apply(state, batch);
 }
 
-fn apply(state: &mut ClusterState, proposal: Proposal) {
+/// Applies a proposal that must be accepted.
+pub(crate) fn apply(state: &mut ClusterState, proposal: Proposal) {
     let changes = state.apply(state.last_applied() + 1, proposal);
     assert_eq!(changes.expect("a valid proposal").refused, []);
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dunlin_codec::Qos;
+use dunlin_node::EARLIER_QUEUES_TIMEOUT;
 
 use super::records::{Content, Received, Records};
 use crate::incidents::{IncidentKind, Incidents};
@@ -70,12 +71,18 @@ fn check_order(
             if message.is_resent && (had_full_disk || message.may_be_refused) {
                 continue;
             }
-            // Messages that are stored on a node with an outage arrive when the node returns.
-            let mut outages =
-                incidents.outages_and_planned_stops(message.published_at, overtaken_at);
+            // Publishers only wait for a limited time for the queues of a node that has failed or stops. Those queues
+            // in turn only wait for a limited time for their receivers.
+            let outages =
+                || incidents.outages_and_planned_stops(message.published_at, overtaken_at);
+            let began = outages().find(|outage| outage.node == connection.owner);
+            let is_excused = began.is_some_and(|began| {
+                overtaken_at >= began.start + EARLIER_QUEUES_TIMEOUT
+                    || outages().any(|outage| outage.node != connection.owner)
+            });
             let kind = if is_same_session {
                 ViolationKind::MessageReordered
-            } else if outages.any(|outage| outage.node == connection.owner) {
+            } else if is_excused {
                 continue;
             } else {
                 ViolationKind::OrderAcrossConnections

@@ -20,7 +20,7 @@ use crate::connect::authenticate::Authenticated;
 use crate::connect::connecting::ConnectingClient;
 use crate::connection::Connection;
 use crate::connection::draining::Draining;
-use crate::listener::ListenerContext;
+use crate::listener::{ClientKind, ListenerContext};
 use crate::output::Output;
 use crate::output::socket::Socket;
 use crate::publisher::Publisher;
@@ -138,7 +138,12 @@ impl ConnectingClient {
             };
             feeds::sync_consumers_with_subscriptions(&mut client, &worker, start);
         }
-        let publisher = Publisher::new(will);
+        let mut publisher = Publisher::new(will);
+        if client.kind == ClientKind::Ordinary {
+            publisher
+                .back_pressure
+                .check_for_failed_nodes(&worker.router);
+        }
         publisher.save_will(&mut client, turn);
         if !may_acknowledge {
             let never = Arc::<PendingAcks>::default();

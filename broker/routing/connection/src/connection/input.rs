@@ -439,6 +439,9 @@ impl Connection {
             turn.worker.counters.add(Counter::PublishesStorageFull, 1);
             return true;
         }
+        if let Packet::Publish(publish) = packet {
+            back_pressure.wait_for_failed_nodes(publish, turn.worker);
+        }
         back_pressure.forbid_overtaking_if_plugins_derive_messages(client);
         let changes_subscriptions = matches!(packet, Packet::Subscribe(_) | Packet::Unsubscribe(_));
         if changes_subscriptions

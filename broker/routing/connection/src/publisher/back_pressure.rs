@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use dunlin_codec::{Packet, PacketType, packet_length};
+use dunlin_codec::{Packet, PacketType, Publish, packet_length};
 use dunlin_metrics::{Counter, WorkerCounters};
-use dunlin_router::{FullQueue, Obstacle, Published, QueueFillLevel, Session};
+use dunlin_router::{FullQueue, Obstacle, Published, QueueFillLevel, Router, Session};
 use dunlin_time::Monotonic;
 
 use crate::client::Client;
@@ -45,6 +45,8 @@ pub(crate) struct BackPressure {
     is_disabled: bool,
     /// Whether the closing connection has dropped a message that waited for the store or was refused by a queue.
     has_dropped_message: bool,
+    /// Whether the client's earlier messages may still be in the queues of a node that has just failed.
+    may_overtake_failed_node: bool,
 }
 
 impl BackPressure {
@@ -54,11 +56,33 @@ impl BackPressure {
         self.blocked.is_some()
     }
 
-    /// Returns whether the client's next PUBLISH can be handled immediately: no earlier packets are waiting, and no
-    /// earlier message was dropped, which would require dropping later ones too.
+    /// Returns whether the client's next PUBLISH can be handled immediately: no earlier packets are waiting, here or on a
+    /// failed node, and no earlier message was dropped, which would require dropping later ones too.
     #[inline]
     pub fn can_handle_publish_immediately(&self) -> bool {
-        !self.is_blocked() && !self.has_dropped_message
+        !self.is_blocked() && !self.has_dropped_message && !self.may_overtake_failed_node
+    }
+
+    /// Notes for a new connection whether its client may come from a node that has just failed.
+    pub fn check_for_failed_nodes(&mut self, router: &Router) {
+        let cluster = router.cluster();
+        self.may_overtake_failed_node = cluster.is_some_and(|it| it.awaits_earlier_queues());
+    }
+
+    /// Delays the first message above QoS 0 until failed nodes have delivered their queues. QoS 0 is never queued.
+    pub fn wait_for_failed_nodes(&mut self, publish: &Publish<'_>, worker: &Worker) {
+        if !self.may_overtake_failed_node || self.is_blocked() {
+            return;
+        }
+        if publish.packet_id.is_none() {
+            return self.check_for_failed_nodes(&worker.router);
+        }
+        self.may_overtake_failed_node = false;
+        let cluster = worker.router.cluster();
+        if let Some(acks) = cluster.and_then(|it| it.wait_for_earlier_queues()) {
+            let delayed = DelayedPublish::without_message(Obstacle::EarlierMessages(acks));
+            self.block_input_until_published(&worker.counters, delayed);
+        }
     }
 
     /// Returns whether a message above QoS 0 must be dropped without an acknowledgement, because an earlier one was. It

@@ -126,6 +126,13 @@ pub trait Cluster: Send + Sync + 'static {
     /// other nodes have the messages of these connections. `None` if nothing is waiting.
     fn pending_acks_of_earlier_connections(&self, client_id: &str) -> Option<Arc<PendingAcks>>;
 
+    /// Returns whether a node that has just failed or stopped may still have queued messages of a client that connects now.
+    fn awaits_earlier_queues(&self) -> bool;
+
+    /// Returns confirmations that are complete once [those messages](Cluster::awaits_earlier_queues) are delivered, or
+    /// after a few seconds. `None` if nothing is waiting.
+    fn wait_for_earlier_queues(&self) -> Option<Arc<PendingAcks>>;
+
     /// Waits until the other nodes have all messages that were published on this node so far, including those in its
     /// queues for them. The caller must set a timeout, because another node may be down.
     fn flush(&self) -> Flush<'_>;

@@ -40,7 +40,7 @@ pub enum Obstacle {
     /// The message is above QoS 0, and the queue of a subscriber is full.
     Queue(FullQueue),
     /// Another node has not confirmed earlier messages. They use up the window of its link, or this message could
-    /// overtake them because it takes another way.
+    /// overtake them because it takes another way or they are in the queues of a failed node.
     EarlierMessages(Arc<PendingAcks>),
 }
 

@@ -199,6 +199,14 @@ impl Cluster for OtherNodes {
         None
     }
 
+    fn awaits_earlier_queues(&self) -> bool {
+        false
+    }
+
+    fn wait_for_earlier_queues(&self) -> Option<Arc<PendingAcks>> {
+        None
+    }
+
     fn total_and_live_node_counts(&self) -> (u64, u64) {
         (2, 2)
     }
