@@ -12,7 +12,7 @@ from chart import CHART, NAMESPACE, render, run
 
 PROMETHEUS = Path(sys.executable).parents[2] / "prometheus/usr/bin"
 RULES = CHART / "files/alerts.yaml"
-# Kinds of alarms with their severities. A test of the broker compares this page with its own table.
+# Kinds of alarms with their severities. The page is generated from the broker's own table.
 KINDS = re.findall(r'^\| <a id="(\w+)"></a>`\1` \| (\w+)', (CHART.parent / "broker/docs/reference/alarms.md").read_text(), re.MULTILINE)
 
 # Series have one value per scrape, every 15 s. `a+bxn` means n more values after a, each increased by b.

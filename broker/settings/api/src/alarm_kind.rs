@@ -60,44 +60,54 @@ pub struct Row {
     pub summary: &'static str,
     /// Advice that fits with and without Kubernetes.
     pub remedy: &'static str,
+    /// Heading under which the manual lists the kind.
+    pub section: &'static str,
+    /// Markdown that follows the remedy in the manual. Links are relative to `broker/docs/reference`.
+    pub details: &'static str,
 }
 
 macro_rules! alarm_kinds {
-    ($(
+    ($(# $section:literal $(
         $kind:ident: $severity:ident, $subject:ident, $minutes:literal min, [$($scope:ident($cause:ident)),*]
-        $summary:literal $remedy:literal
-    )*) => {
+        $summary:literal $remedy:literal $($details:literal)?
+    )*)*) => {
         /// Category of a problem or an alarm.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EnumString, IntoStaticStr, VariantArray)]
         #[strum(serialize_all = "snake_case")]
-        pub enum AlarmKind { $($kind),* }
+        pub enum AlarmKind { $($($kind,)*)* }
 
         /// Rows in the order of the variants of [`AlarmKind`].
-        const ROWS: &[Row] = &[$(Row {
+        const ROWS: &[Row] = &[$($(Row {
             severity: Severity::$severity,
             subject: Subject::$subject,
             delay: Duration::from_mins($minutes),
             causes: &[$(Cause::$scope(AlarmKind::$cause)),*],
             summary: $summary,
             remedy: $remedy,
-        }),*];
+            section: $section,
+            details: concat!($($details)?),
+        },)*)*];
     };
 }
 
 alarm_kinds! {
-    // Cluster
+    # "Cluster"
     NodeUnreachable: Critical, Node, 0 min, [Same(DiskStalled), Same(ClusterSessions), Local(MajorityLost)]
         "A node is down or unreachable"
         "Start the node, or check the network between the nodes. `dunlin cluster status` shows the error. While the cluster has a majority, remove a node that is lost for good."
+        "After a [planned stop](../operate/monitoring.md#alerts), the alert waits for 5 minutes."
     MajorityLost: Critical, Node, 0 min, []
         "Clients are refused, because too many voters are unreachable"
         "Start these nodes, or check the network between the nodes. If they are lost for good, stop a remaining node and run `dunlin cluster recover` there."
+        "See [Most nodes are lost](../operate/backup.md#most-nodes-are-lost)."
     ClusterLeader: Critical, Other, 0 min, [Local(MajorityLost), Local(NodeUnreachable)]
         "The cluster has no leader"
         "Check the links between all nodes, and the disks and CPUs of the voters."
+        "The subject is `leader`."
     ClusterSessions: Critical, Node, 0 min, [Local(MajorityLost)]
         "The persistent sessions of a node are unavailable"
         "Start the node, or the one with its replica. If they are lost for good, `dunlin cluster status` says whether `dunlin cluster promote NAME` can continue with an outdated replica."
+        "After a planned stop of a node without any replica, the alert waits for 5 minutes."
     ClusterLoss: Critical, Node, 0 min, []
         "The sessions of a removed node are lost"
         "Keep the data directory of that node, if it exists. Otherwise, only a backup has the data."
@@ -107,12 +117,14 @@ alarm_kinds! {
     FailoverWaiting: Critical, Node, 0 min, [Local(MajorityLost)]
         "A node cannot take over sessions without another copy"
         "Start one of the nodes that `dunlin alarms` names."
+        "See [Damage](../operate/damage.md#alarms)."
     CopiesMissing: Warning, Node, 0 min, [Local(NodeUnreachable), Any(DiskFull), Any(DiskStalled)]
         "The data of a node has too few copies"
         "Check that the other nodes are up and have free disk space. The log says why a copy fails."
     ClusterReplica: Warning, Other, 5 min, [Local(NodeUnreachable), Any(DiskFull), Any(DiskStalled)]
         "A store has no current replica"
         "Check that another node is up and has free disk space. The log says why the copy fails."
+        "The subject describes the store."
     NodeLagging: Warning, Node, 5 min, [Same(NodeUnreachable), Same(DiskStalled)]
         "A node applies the changes of the cluster too slowly"
         "Check its disk and CPU."
@@ -128,41 +140,50 @@ alarm_kinds! {
     ClusterFiles: Warning, Other, 15 min, []
         "Files or settings differ between nodes"
         "Give all nodes the same ones. `dunlin cluster status` names the differences."
+        "The subject names the file or the settings."
     ClusterClock: Warning, Node, 0 min, []
         "The clock of a node differs from that of another one"
         "Synchronize the clocks of all machines with NTP."
     ClusterAuthority: Warning, Other, 0 min, []
         "The certificate authority of the cluster must be replaced"
         "Run `dunlin cluster rotate-ca` on a voter. With `cluster.secret`, first restart all nodes with a new secret, one after the other."
+        "The subject is `authority`."
     NodeCertificateExpiring: Warning, Node, 5 min, [Local(MajorityLost), Same(DiskFull)]
         "A node cannot renew its certificate for the cluster"
         "See its log for the error, and check its clock."
+        "It has less than 7 days left."
     VersionsDiffer: Warning, Other, 60 min, []
         "The nodes run different releases"
         "Finish the upgrade. `dunlin cluster status` shows the release of each node."
+        "The subject lists the releases."
     ClusterPath: Info, Node, 15 min, []
         "Large UDP packets do not reach a node"
         "Check the network for a tunnel or a firewall that drops them."
 
-    // Disks and backups
+    # "Disks and backups"
     DiskFull: Critical, Node, 0 min, []
         "The disk of a node is full"
         "Free some space, or enlarge the disk. Until then, the node refuses retained messages and those above QoS 0."
+        "See [Full disk](../operate/storage.md#full-disk)."
     DiskStalled: Critical, Node, 0 min, []
         "The disk of a node is stalled"
         "Check the disk, its I/O limits, and other programs that use it."
+        "See [Slow disks](../operate/storage.md#slow-disks)."
     DiskSlow: Warning, Node, 5 min, [Same(DiskFull), Same(DiskStalled)]
         "Publishers keep waiting for the disk of a node"
         "Use a faster disk, or add nodes."
     BacklogSpaceLow: Warning, Node, 0 min, [Same(DiskFull)]
         "Disk space for queues is running out"
         "Repair the consumer of the queue that `dunlin alarms` names, purge that queue, or raise `limits.disk` and restart."
+        "See [Disk budget](../operate/storage.md#disk-budget)."
     DataLost: Critical, Node, 0 min, []
         "A node has started without data that it had acknowledged"
         "Check the disk. Read `damaged/lost.txt` in `data_dir`, and then delete that file."
+        "See [Damage](../operate/damage.md#alarms)."
     StoreDamaged: Critical, Node, 0 min, [Any(StoreDamaged)]
         "A node has damaged files that are not repaired"
         "Check the disk, start all nodes that are down, and run `dunlin store scrub`. If no copy is intact, nothing has to be purged: only the damaged messages are lost, and the alarm ends when their queues or streams have dropped them."
+        "See [Scrubbing](../operate/damage.md#scrubbing)."
     MessagesDamaged: Critical, Node, 0 min, [Same(DataLost), Same(StoreDamaged)]
         "A node has dropped damaged messages"
         "Check the disk. The log names the queues."
@@ -178,11 +199,12 @@ alarm_kinds! {
     BackupFailed: Warning, Node, 0 min, [Any(BackupFailed), Same(DiskFull), Local(MajorityLost)]
         "A scheduled backup has failed"
         "Check `backup.directory` on all nodes. `dunlin alarms` shows the errors."
+        "See [Scheduled backups](../operate/backup.md#scheduled-backups)."
     BackupOverdue: Critical, Node, 0 min, [Any(BackupOverdue)]
         "A backup has been due for two hours"
         "Check `backup.directory` on all nodes. `dunlin alarms` shows the errors."
 
-    // Memory and limits
+    # "Memory and limits"
     MemoryFull: Critical, Node, 0 min, []
         "A node has exceeded its memory limit"
         "Give it more memory, or purge long queues. `dunlin drops` names the clients that have lost messages."
@@ -208,13 +230,14 @@ alarm_kinds! {
         "A tenant uses over 90 % of its storage quota"
         "Purge its long queues, delete retained messages, or raise `max_stored_bytes`."
 
-    // Configuration
+    # "Configuration"
     ConfigurationRejected: Critical, Node, 0 min, [Any(ConfigurationRejected)]
         "A node has rejected its configuration"
         "Correct the error that `dunlin alarms` shows. Until then, the node keeps its last accepted configuration."
     SettingsFailed: Critical, Node, 0 min, [Any(SettingsFailed)]
         "A node cannot apply the managed settings"
         "Correct the error that `dunlin alarms` shows, or run `dunlin config rollback`."
+        "See [Managed settings](../guides/managed-settings.md)."
     QueuesUnsupported: Critical, Node, 0 min, [Any(QueuesUnsupported)]
         "Queues and streams cannot start on a node"
         "Set `store` to `disk`, and restart the node."
@@ -227,17 +250,19 @@ alarm_kinds! {
     ClockUnconfirmed: Warning, Node, 0 min, [Any(ClockUnconfirmed)]
         "A node was down for long, or its clock is wrong"
         "If the clock is wrong, correct it before `clock_grace` ends. Otherwise, sessions and messages expire."
+        "See [Clocks](../operate/clocks.md)."
     TenantNotConfigured: Warning, Tenant, 0 min, []
         "A tenant is not configured"
         "Add it to `tenants` on all nodes, or run `dunlin tenants delete NAME` while all nodes are up."
     PartitionsUnchanged: Warning, Other, 0 min, []
         "A change of partitions was not applied"
         "Undo the change, or follow the steps that `dunlin alarms` shows."
+        "The subject is the queue, stream, connector or webhook with [partitions](../guides/partitions.md#change-the-partitions)."
     RestartPending: Info, Node, 60 min, [Any(RestartPending)]
         "A changed configuration needs a restart"
         "Restart the nodes, one after the other."
 
-    // Bridges, webhooks and connectors
+    # "Bridges, webhooks and connectors"
     BridgeDisconnected: Critical, Bridge, 0 min, [Local(MajorityLost)]
         "A bridge, webhook or connector is failing"
         "Repair its destination. `dunlin bridges` shows the error and the queue."
@@ -260,16 +285,18 @@ alarm_kinds! {
         "A bridge, webhook or connector has skipped messages"
         "Correct the messages, or the destination that rejects them. The log has the errors."
 
-    // Queues and streams
+    # "Queues and streams"
     WorkQueueFull: Critical, Queue, 0 min, [Local(DiskFull)]
         "A queue is full"
         "Add workers, retry or discard its dead letters, raise its `max_bytes`, or raise `limits.disk` and restart."
     WorkQueueNoWorkers: Warning, Queue, 0 min, [Same(WorkQueueFull), Local(MajorityLost)]
         "A queue has old messages and no workers"
         "Start the workers, and check that they may subscribe to the queue."
+        "Its oldest message has waited for a minute."
     WorkQueueBlocked: Warning, Queue, 1 min, [Same(WorkQueueFull)]
         "A queue is blocked although workers are idle"
         "Look for overdue messages and missing filters with `dunlin queues show NAME`."
+        "See [Queues](../guides/queues.md)."
     WorkQueueLagging: Warning, Queue, 0 min, [Same(WorkQueueFull), Same(WorkQueueNoWorkers), Same(WorkQueueBlocked), Local(MajorityLost)]
         "The workers of a queue fall behind"
         "Add workers, or repair slow ones. `dunlin queues show NAME` lists them."
@@ -289,7 +316,7 @@ alarm_kinds! {
         "A stream has messages, but is no longer declared"
         "Declare it again, or run `dunlin streams delete NAME`."
 
-    // Logins and plugins
+    # "Logins and plugins"
     PluginFailing: Critical, Plugin, 0 min, [Same(BridgeDisconnected)]
         "A plugin is failing"
         "See the log for the errors. Correct the plugin, or repair the service that it needs."
@@ -309,7 +336,7 @@ alarm_kinds! {
         "Logins from more addresses keep failing"
         "Check whether a password has changed, or whether someone is guessing passwords."
 
-    // Clients
+    # "Clients"
     QueueNearlyFull: Warning, Client, 0 min, [Local(DiskFull)]
         "The queue of a client is full or nearly full"
         "Connect or speed up the client, run `dunlin purge CLIENT_ID`, or raise the limit and restart."
@@ -325,6 +352,7 @@ alarm_kinds! {
     ClientFlooding: Info, Client, 15 min, []
         "A client publishes far more than usual"
         "If this is not intended, correct the client, ban it, or limit its rate."
+        "See [Rate limits](../guides/rate-limits.md#find-clients-that-send-too-much)."
     ClientThrottled: Info, Client, 15 min, []
         "A client is throttled, because plugins take too long for it"
         "Raise `limits.plugin_time`, simplify the rules, or add CPUs."
@@ -387,10 +415,22 @@ impl Cause {
 
 #[cfg(test)]
 mod tests {
+    use std::{env, fs};
+
     use super::*;
 
-    /// Returns how the row of a kind in the manual starts and ends. Links and details can be between both parts.
-    fn entry(kind: AlarmKind) -> (String, String) {
+    const PAGE: &str = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/alarms.md"
+    );
+    const BEGIN: &str =
+        "<!-- Generated from broker/settings/api/src/alarm_kind.rs. Don't edit these tables. -->\n";
+    const END: &str = "\n<!-- End of the generated tables. -->\n";
+    const HEADER: &str =
+        "| Kind | Alert | Subject | Meaning and remedy | Explained by |\n|---|---|---|---|---|\n";
+
+    /// Returns the row of a kind in the manual. The `runbook_url` of alerts links to its anchor.
+    fn entry(kind: AlarmKind) -> String {
         let name = kind.as_str();
         let row = kind.row();
         let severity = row.severity.as_str();
@@ -398,25 +438,35 @@ mod tests {
             0 => severity.to_owned(),
             minutes => format!("{severity} after {minutes} min"),
         };
-        let start = format!(
-            "| <a id=\"{name}\"></a>`{name}` | {alert} | {:?} | {}. {}",
-            row.subject, row.summary, row.remedy
-        );
+        let text = format!("{}. {} {}", row.summary, row.remedy, row.details);
         let causes = row.causes.iter();
         let causes = causes.map(|cause| format!("`{}`", cause.kind().as_str()));
-        (start, format!("| {} |", Vec::from_iter(causes).join(", ")))
+        format!(
+            "| <a id=\"{name}\"></a>`{name}` | {alert} | {:?} | {} | {} |\n",
+            row.subject,
+            text.trim_end(),
+            Vec::from_iter(causes).join(", ")
+        )
     }
 
     #[test]
-    fn the_manual_has_an_entry_for_each_kind() {
-        let manual = include_str!("../../../docs/reference/alarms.md");
-        for &kind in AlarmKind::ALL {
-            let (start, end) = entry(kind);
-            let mut lines = manual.lines();
-            let is_listed = lines.any(|line| line.starts_with(&start) && line.ends_with(&end));
-            assert!(is_listed, "alarms.md lacks the row\n{start} {end}");
+    fn the_manual_is_up_to_date() {
+        let page = fs::read_to_string(PAGE).unwrap();
+        let (before, rest) = page.split_once(BEGIN).expect("the start of the tables");
+        let (_, after) = rest.split_once(END).expect("the end of the tables");
+        let mut tables = String::new();
+        for kinds in AlarmKind::ALL.chunk_by(|a, b| a.row().section == b.row().section) {
+            let section = kinds[0].row().section;
+            let entries = String::from_iter(kinds.iter().copied().map(entry));
+            tables.extend(["\n## ", section, "\n\n", HEADER, &entries]);
         }
-        assert_eq!(manual.matches("| <a id=").count(), AlarmKind::ALL.len());
+        let expected = format!("{before}{BEGIN}{tables}{END}{after}");
+        if env::var_os("REGENERATE").is_some() {
+            fs::write(PAGE, expected).unwrap();
+        } else {
+            let command = "REGENERATE=1 cargo test -p dunlin-api --lib alarm_kind";
+            assert!(page == expected, "alarms.md is out of date. Run: {command}");
+        }
     }
 
     #[test]
