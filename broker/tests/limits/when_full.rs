@@ -36,6 +36,20 @@ fn add_session(daemon: &Daemon, client_id: &str, filter: &str) {
 }
 
 #[test]
+fn messages_in_flight_count_as_queued_while_the_client_is_offline() {
+    let daemon = with_backlog("", 3);
+    let mut client = resume(&daemon);
+    (0..3).for_each(|_| drop(client.receive()));
+    daemon.expect_metric("queued_messages", 0);
+    client.lose();
+    daemon.expect_metric("queued_messages", 3);
+    assert_eq!(queued(&daemon, "away"), 3);
+    assert_eq!(get(&daemon, "overview")["queued_messages"], 3);
+    let recipients = get(&daemon, "recipients?topic=t");
+    assert_eq!(recipients["clients"][0]["queued_messages"], 3);
+}
+
+#[test]
 fn drop_oldest_keeps_exactly_the_newest_messages() {
     // The second queue has a backlog.
     for limit in [5, 1000] {

@@ -34,6 +34,8 @@ pub struct BridgeState {
     pub queued: usize,
     /// Number of the messages in `queued` that the bridge has taken from the queue but not yet delivered.
     pub taken: usize,
+    /// Whether the bridge is connected to its session in this broker.
+    pub is_session_connected: bool,
     /// Maximum number of messages in the queue.
     pub queue_limit: usize,
     /// Size of the messages in the queue, without those that the bridge has already taken from it.
@@ -75,9 +77,7 @@ pub fn queued_messages(admin: &Admin, session: &Session) -> usize {
     let name = session.client_id.strip_prefix(BRIDGE_CLIENT_ID_PREFIX);
     match name.and_then(|name| admin.bridges.borrow().stats_of(name)) {
         Some(stats) => BridgeState::read(admin, stats).queued,
-        // A removed remote system leaves the messages that it had taken in flight.
-        None if name.is_some() => admin.router.pending_messages(&session.client_id),
-        None => session.queue_len(),
+        None => admin.router.pending_messages(&session.client_id),
     }
 }
 
@@ -128,7 +128,8 @@ impl BridgeState {
         state.forecast.age = state.forecast.age.max(taken_age);
         state.hide_blocking_message_after_login_error();
         state.bytes = bytes;
-        state.queued = if session.is_connected() {
+        state.is_session_connected = session.is_connected();
+        state.queued = if state.is_session_connected {
             messages + state.stats.status.taken as usize
         } else {
             router.pending_messages(&client_id)

@@ -140,9 +140,9 @@ pub cannot_sort: Vec<String>,
         pub listener: Option<String>,
         /// MQTT version: `3.1`, `3.1.1` or `5`.
         pub version: Option<String>,
-        /// Number of queued messages.
+        /// Number of queued messages, including those in flight if the client is offline.
         pub queued_messages: usize,
-        /// Size of the queued messages.
+        /// Size of the queued messages, without those in flight.
         pub queued_bytes: usize,
         /// Whether the session outlasts the connection.
         pub persistent: bool,

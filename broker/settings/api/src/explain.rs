@@ -130,7 +130,7 @@ responses! {
         pub queue_full: bool,
         /// Whether the queue has dropped messages in the last seconds.
         pub queue_dropping: bool,
-        /// Number of queued messages.
+        /// Number of queued messages, including those in flight if the client is offline.
         pub queued_messages: usize,
     } optional {
         /// Outcome for the message if the queue is full: `accept`, `wait`, `refuse`, `disconnect`, `drop_new` or `drop_oldest`.

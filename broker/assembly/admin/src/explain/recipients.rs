@@ -88,7 +88,7 @@ pub async fn on_this_node(admin: &Admin, plan: &RoutingPlan) -> Recipients {
         connected: it.queue.is_connected,
         queue_full: it.queue.is_full,
         queue_dropping: is_dropping(it),
-        queued_messages: it.queue.messages,
+        queued_messages: admin.router.pending_messages(&it.client_id),
         verdict: it
             .queue
             .verdict

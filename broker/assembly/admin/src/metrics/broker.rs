@@ -125,7 +125,7 @@ pub fn session_gauges(admin: &Admin) -> Vec<MetricSample> {
         ),
         MetricSample::new(
             "queued_messages",
-            "Messages in the queues of all sessions.",
+            "Messages in the queues of all sessions, including those in flight to offline clients.",
             queued.messages as u64,
         ),
         MetricSample::new(

@@ -120,11 +120,12 @@ fn scan_shard_and_count_sessions(admin: &Admin, shard: usize) -> usize {
             let queues = found.tenants.entry(name.into()).or_default();
             queues.add(&TenantQueues { bytes, largest });
         }
-        found.queued.messages += messages;
+        let pending = router.pending_messages(&session.client_id);
+        found.queued.messages += pending;
         if session.client_id.starts_with(NODE_CLIENT_ID_PREFIX) {
             continue;
         }
-        found.queued.for_clients += messages;
+        found.queued.for_clients += pending;
         if is_receiving_client(&session, messages) {
             found.receiving.push(session.clone());
         }

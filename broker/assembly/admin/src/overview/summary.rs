@@ -33,7 +33,10 @@ pub async fn collect(admin: &Admin) -> Summary {
     let attention = problems::current(admin, &sessions).await;
     let status = admin.cluster.status().await;
     let busiest_clients = busiest::collect(admin, &sessions).await;
-    let in_bridges: usize = bridge_state::all(admin).iter().map(|it| it.taken).sum();
+    // The census already has the messages in flight of offline sessions.
+    let bridges = bridge_state::all(admin).into_iter();
+    let bridges = bridges.filter(|bridge| bridge.is_session_connected);
+    let in_bridges: usize = bridges.map(|bridge| bridge.taken).sum();
     let (retained, retained_system) = router.normal_and_dollar_topic_retained_counts();
     let name = admin.name.clone();
     Summary {
