@@ -54,8 +54,6 @@ pub(crate) struct Client {
     pub sampler: Sampler,
     pub kind: ClientKind,
     pub protocol: Protocol,
-    /// Whether the connection continues an existing session.
-    pub has_resumed: bool,
 }
 
 impl Client {

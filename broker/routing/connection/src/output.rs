@@ -21,6 +21,7 @@ use std::task::Waker;
 
 use dunlin_codec::Version;
 use dunlin_net::ReadinessSource;
+use dunlin_router::PreviousConnection;
 use dunlin_router::ports::Durability;
 use dunlin_session::{Delivery, SendOutcome, Server};
 use dunlin_time::{Monotonic, WallTime};
@@ -178,14 +179,18 @@ impl Output {
         turn.out.clear();
     }
 
+    /// Keeps the state of the client's previous connection while CONNACK waits. Call it after CONNACK was pushed.
+    pub fn keep_until_connack(&mut self, previous: PreviousConnection) {
+        if let Some(pending) = &mut self.pending {
+            pending.previous = Some(Box::new(previous));
+        }
+    }
+
     /// Called at the end of the connection. Releases the output that the store and other nodes have confirmed, unless
-    /// this node has lost its lease, and drops the rest. Returns whether CONNACK was sent: otherwise, no other packet
-    /// may be sent [MQTT-3.2.0-1].
-    pub fn release_confirmed_output_and_check_connack_sent(&mut self, worker: &Worker) -> bool {
+    /// this node has lost its lease. Returns the rest, which must not be sent.
+    pub fn release_confirmed_output(&mut self, worker: &Worker) -> Option<Box<PendingOutput>> {
         self.sender.leave_batch(&worker.write_batch);
-        let Some(mut pending) = self.pending.take() else {
-            return true;
-        };
+        let mut pending = self.pending.take()?;
         let mut out = Vec::new();
         let (router, counters) = (&worker.router, &worker.counters);
         if router.may_serve(worker.now().monotonic) {
@@ -199,7 +204,7 @@ impl Output {
             );
         }
         self.sender.unsent.push(&out);
-        !pending.has_connack()
+        Some(pending)
     }
 
     /// Adds bytes that wait for no confirmation, such as the last ones before the connection closes.

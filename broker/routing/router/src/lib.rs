@@ -145,7 +145,7 @@ pub use sessions::backlog_transfer::BacklogTransfer;
 pub use sessions::claim::{AttachError, AttachRequest, Claimant};
 pub use sessions::client_info::{ClientInfo, ConnectionDetails, Revocation, StreamBacklog};
 pub use sessions::control::{ANY_CONNECTION, Control};
-pub use sessions::detached::DetachedSession;
+pub use sessions::detached::{DetachedSession, PreviousConnection};
 pub use sessions::disconnects::DisconnectRecord;
 pub use sessions::mount_points::MountPoints;
 pub use sessions::queue::{PushOutcome, TakeOutcome};

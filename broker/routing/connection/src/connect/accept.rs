@@ -87,7 +87,6 @@ impl ConnectingClient {
         let mut client = Client {
             kind: limits.client_kind(),
             protocol: self.peer.protocol,
-            has_resumed: resumes,
             session: attached.session,
             mqtt: negotiated.accept(turn.now, accept_options, turn.out),
             permissions: Permissions::new(listener.access.load_full(), principal),
@@ -152,6 +151,9 @@ impl ConnectingClient {
                 .withhold_output_until_nodes_acknowledge(Some(never));
         }
         output.push(turn, client.mqtt.version());
+        if self.is_relayed {
+            output.keep_until_connack(attached.previous);
+        }
         let expires_at = grant.expires_in.map(|expires| now + expires);
         Connection {
             subscriber,

@@ -41,16 +41,14 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
     // Free the buffer of an incomplete packet now: closing can take long, and other clients' packets may wait for this
     // memory.
     connection.partial_packet = PartialPacket::default();
-    if connection
-        .output
-        .release_confirmed_output_and_check_connack_sent(&worker)
-    {
-        connection.send_disconnect(&reason);
-    } else if connection.is_connect_relayed_again(&reason) {
-        connection
-            .publisher
-            .discard_will_of_attempt(&connection.client);
-    }
+    let previous = match connection.output.release_confirmed_output(&worker) {
+        // No other packet may precede CONNACK [MQTT-3.2.0-1].
+        Some(unconfirmed) if unconfirmed.has_connack() => unconfirmed.previous,
+        _ => {
+            connection.send_disconnect(&reason);
+            None
+        }
+    };
     let is_moving = worker.router.is_moving();
     // Unsent output is written without waiting for the client, because a newer connection may be waiting for the
     // session.
@@ -92,13 +90,23 @@ pub(crate) async fn finish(mut connection: Connection, reason: CloseReason) {
         admission: _admission,
         ..
     } = connection;
-    let will = publisher.take_due_will(&mut client, &worker, &reason);
+    let mut session_expiry = client.mqtt.session_expiry();
+    let will = if let Some(previous) = previous {
+        // The relaying node repeats a CONNECT that gets no response, and the client doesn't notice that. So this attempt
+        // must not shorten the session, publish its own will or cancel an earlier one.
+        session_expiry = session_expiry.max(previous.session_expiry);
+        client.session.set_persistent(session_expiry > 0);
+        let is_revoked = client.session.revocation().is_some();
+        previous.will.filter(|_| !is_revoked).map(|will| *will)
+    } else {
+        publisher.take_due_will(&mut client, &worker, &reason)
+    };
     if let Some(consumers) = client.consumers.take() {
         consumers.close(&worker.router, &client.session, &mut client.mqtt, &reason);
     }
     report_disconnect(&client, &worker, &reason);
     let request = DetachRequest {
-        session_expiry: client.mqtt.session_expiry(),
+        session_expiry,
         state: client.mqtt.into_state(),
         will,
     };
@@ -155,16 +163,6 @@ fn detach(worker: &Worker, session: &Arc<Session>, request: DetachRequest) {
 }
 
 impl Connection {
-    /// Returns whether another node repeats the CONNECT of a connection that ends before CONNACK, so that the client
-    /// doesn't notice the end.
-    fn is_connect_relayed_again(&self, reason: &CloseReason) -> bool {
-        let is_closed_by_broker = matches!(
-            reason,
-            CloseReason::Failed(_) | CloseReason::TakenOver { .. }
-        );
-        is_closed_by_broker && self.client.session.client_info().is_relayed
-    }
-
     fn send_disconnect(&mut self, reason: &CloseReason) {
         let mut out = Vec::new();
         let mqtt = &self.client.mqtt;

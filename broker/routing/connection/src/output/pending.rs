@@ -5,8 +5,8 @@ use std::task::Waker;
 
 use dunlin_codec::{Decoded, Packet, PacketType, Version, decode, packet_length};
 use dunlin_metrics::WorkerCounters;
-use dunlin_router::Router;
 use dunlin_router::ports::{Barrier, Commit, Durability};
+use dunlin_router::{PreviousConnection, Router};
 
 use crate::worker::commit_waiters::CommitWaiters;
 use crate::worker::release_conditions::OutputSendConditions;
@@ -93,6 +93,8 @@ pub(crate) struct PendingOutput {
     ordering_mask_of_topic_hashes: u64,
     /// Commit of the store for which the connection's waker is registered.
     registered: (Commit, Durability),
+    /// State to restore if the connection ends now. Only set while the CONNACK of a relayed client waits.
+    pub previous: Option<Box<PreviousConnection>>,
 }
 
 /// Number of output bytes waiting for confirmation above which a connection neither reads packets nor delivers
@@ -179,6 +181,7 @@ impl PendingOutput {
                 "a packet must not leave before the state that it acknowledges is durable"
             );
             self.parts.pop_front();
+            self.previous = None;
         }
     }
 

@@ -55,17 +55,6 @@ impl Publisher {
         }
     }
 
-    /// Discards the will of a connection whose CONNECT is repeated. A delayed will of a resumed session stays, because
-    /// the connection may have cancelled that of an earlier one, and the client may not return.
-    pub fn discard_will_of_attempt(&mut self, client: &Client) {
-        let has_delay = self.will.as_ref().is_some_and(|will| !will.delay.is_zero());
-        let is_delayed = has_delay && client.mqtt.session_expiry() > 0;
-        // A new session has cancelled no will, and a repeated Clean Start would end it and publish this one.
-        if !is_delayed || !client.has_resumed {
-            self.will = None;
-        }
-    }
-
     /// Removes the will. Returns it if it must be published: DISCONNECT didn't discard it, the access rules and filter
     /// plugins permit it, and the user's access wasn't revoked. Publishes the messages that plugins derive from a will
     /// without delay, before the client's next connection can overtake them.

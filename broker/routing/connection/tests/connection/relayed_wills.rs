@@ -1,4 +1,4 @@
-//! Wills of connections that end before CONNACK, after which a relaying node sends CONNECT again.
+//! Wills and sessions of connections that end before CONNACK, after which a relaying node sends CONNECT again.
 
 use dunlin_codec::ReasonCode;
 use dunlin_connection::PreAuthenticated;
@@ -33,16 +33,65 @@ async fn a_relayed_client_that_the_broker_closes_before_connack_has_no_will() {
 }
 
 #[tokio::test]
-async fn a_delayed_will_only_outlasts_a_relayed_attempt_that_has_resumed_its_session() {
+async fn a_relayed_attempt_leaves_no_delayed_will_of_its_own() {
     run(async {
         let broker = Broker::start();
-        // Each Clean Start ends the session of the attempt before it, and publishes a will that is left.
-        for (clean_start, published) in [(true, 0), (true, 0), (false, 0), (true, 1)] {
+        // Each Clean Start ends the session of the attempt before it, and would publish a will that is left.
+        for clean_start in [true, true, false, true] {
             let mut relay = broker.connect_relayed(PreAuthenticated::default());
-            attach(&broker, &mut relay, &connect_with_delayed_will(clean_start)).await;
+            attach(&broker, &mut relay, &connect(clean_start, 60, b'w')).await;
             send_away(&broker, &mut relay).await;
-            assert_eq!(broker.metrics.total(Counter::WillsPublished), published);
+            assert_eq!(broker.metrics.total(Counter::WillsPublished), 0);
         }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn relayed_attempts_keep_the_session_and_the_will_of_the_previous_connection() {
+    run(async {
+        let broker = Broker::start();
+        let mut client = broker.connect_in_memory();
+        attach(&broker, &mut client, &connect(true, 60, b'1')).await;
+        assert!(!is_session_present(&broker, &mut client).await);
+        hang_up(&broker, client).await;
+
+        let mut relay = broker.connect_relayed(PreAuthenticated::default());
+        attach(&broker, &mut relay, &connect(false, 0, b'2')).await;
+        send_away(&broker, &mut relay).await;
+        let mut relay = broker.connect_relayed(PreAuthenticated::default());
+        attach(&broker, &mut relay, &connect(false, 0, b'3')).await;
+        hang_up(&broker, relay).await;
+        assert!(broker.router.session("a").unwrap().is_persistent());
+        assert_eq!(broker.store.wills.lock().unwrap().last().unwrap()[1], b"1");
+        assert_eq!(broker.metrics.total(Counter::WillsPublished), 0);
+
+        // The end of the session publishes its will.
+        let mut client = broker.connect_in_memory();
+        attach(&broker, &mut client, &connect(true, 60, b'4')).await;
+        assert_eq!(broker.metrics.total(Counter::WillsPublished), 1);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_relayed_client_ends_its_session_only_after_connack() {
+    run(async {
+        let broker = Broker::start();
+        let mut client = broker.connect_in_memory();
+        attach(&broker, &mut client, &connect(true, 60, b'1')).await;
+        assert!(!is_session_present(&broker, &mut client).await);
+
+        let mut older = broker.connect_relayed(PreAuthenticated::default());
+        attach(&broker, &mut older, &connect(false, 0, b'2')).await;
+        let mut newer = broker.connect_relayed(PreAuthenticated::default());
+        attach(&broker, &mut newer, &connect(false, 0, b'3')).await;
+        assert!(is_session_present(&broker, &mut newer).await);
+        assert_eq!(broker.metrics.total(Counter::WillsPublished), 0);
+
+        hang_up(&broker, newer).await;
+        assert!(broker.router.session("a").is_none());
+        assert_eq!(broker.metrics.total(Counter::WillsPublished), 1);
     })
     .await;
 }
@@ -59,13 +108,31 @@ async fn a_client_that_notices_the_end_before_connack_has_its_will_published() {
     .await;
 }
 
-/// Returns a CONNECT of the client "a" with a session expiry of 60 seconds, and a will delay of 30.
-fn connect_with_delayed_will(clean_start: bool) -> Vec<u8> {
+/// Returns a CONNECT of the client "a" whose will has a delay of 30 seconds.
+fn connect(clean_start: bool, session_expiry: u8, will_payload: u8) -> Vec<u8> {
     let mut packet = b"\x10\x1f\0\x04MQTT\x05".to_vec();
     packet.push(if clean_start { 0x06 } else { 0x04 });
-    packet.extend_from_slice(b"\0\0\x05\x11\0\0\0\x3c\0\x01a");
-    packet.extend_from_slice(b"\x05\x18\0\0\0\x1e\0\x01w\0\x01w");
+    packet.extend_from_slice(b"\0\0\x05\x11\0\0\0");
+    packet.push(session_expiry);
+    packet.extend_from_slice(b"\0\x01a\x05\x18\0\0\0\x1e\0\x01w\0\x01");
+    packet.push(will_payload);
     packet
+}
+
+/// Commits the store, reads CONNACK and returns its flag Session Present.
+async fn is_session_present(broker: &Broker, stream: &mut DuplexStream) -> bool {
+    broker.store.commit();
+    let header = read(stream, 2).await;
+    let body = read(stream, header[1].into()).await;
+    assert_eq!([header[0], body[1]], [0x20, 0]);
+    body[0] == 1
+}
+
+/// Closes the client's end of the connection, and waits until the broker has noticed.
+async fn hang_up(broker: &Broker, stream: DuplexStream) {
+    let closed = broker.metrics.total(Counter::ConnectionsClosed);
+    drop(stream);
+    yield_until(|| broker.metrics.total(Counter::ConnectionsClosed) > closed).await;
 }
 
 /// Sends CONNECT, and waits until the client has its session. CONNACK then waits for a commit.

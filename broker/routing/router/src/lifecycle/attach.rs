@@ -15,7 +15,7 @@ use crate::publish::dispatch::Dispatch;
 use crate::router::Router;
 use crate::sessions::claim::{AttachError, AttachRequest, ClaimResult};
 use crate::sessions::client_info::Revocation;
-use crate::sessions::detached::DetachedSession;
+use crate::sessions::detached::{DetachedSession, PreviousConnection};
 use crate::sessions::session::Session;
 
 /// Maximum time for a client's old connection to hand over the session to the new one.
@@ -39,6 +39,8 @@ pub struct Attached {
     pub state: Option<SessionState>,
     /// Position in the store's log that must be committed before CONNACK is sent.
     pub commit: Commit,
+    /// Session expiry and will that the new connection has cancelled.
+    pub previous: PreviousConnection,
 }
 
 impl Router {
@@ -157,14 +159,19 @@ impl Router {
         dispatch: &mut Dispatch,
     ) -> Result<Attached, AttachError> {
         let mut shard = self.sessions.directory.lock(request.client_id);
-        let Some(detached) = session.hand_over(detached) else {
+        let Some(mut detached) = session.hand_over(detached) else {
             return Err(AttachError::Superseded);
         };
-        let is_over = session.revocation() == Some(Revocation::Session)
-            || detached.is_expired(self.now().monotonic);
+        let now = self.now().monotonic;
+        let is_over = session.revocation() == Some(Revocation::Session) || detached.is_expired(now);
         if !request.clean_start && !is_over {
             drop(shard);
-            return Ok(self.resume(session, detached.into_state(), request));
+            let previous = detached.take_previous_connection(now);
+            let attached = self.resume(session, detached.into_state(), request);
+            return Ok(Attached {
+                previous,
+                ..attached
+            });
         }
         let new = self.sessions.new_session(request);
         if let Some(entry) = shard.entry() {
@@ -240,6 +247,7 @@ impl Router {
             session,
             state,
             commit,
+            previous: PreviousConnection::default(),
         }
     }
 }

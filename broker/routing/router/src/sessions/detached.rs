@@ -32,6 +32,16 @@ struct Pending {
     will: Option<Box<(Monotonic, Will)>>,
 }
 
+/// Remaining session expiry and delayed will of a client's previous connection, which a new connection cancels. The
+/// default value stands for a new session.
+#[derive(Debug, Default)]
+pub struct PreviousConnection {
+    /// Seconds until the session would have expired; `u32::MAX` means no expiry.
+    pub session_expiry: u32,
+    /// Will with its remaining delay.
+    pub will: Option<Box<Will>>,
+}
+
 impl DetachedSession {
     /// Creates the state of a session whose client disconnected at `disconnected_at`, possibly before a restart of the
     /// broker. `expiry` is in seconds; `u32::MAX` means no expiry.
@@ -71,6 +81,23 @@ impl DetachedSession {
         match self.pending.and_then(|pending| pending.state) {
             Some(state) => *state,
             None => self.idle.map(IdleSessionState::unpack).unwrap_or_default(),
+        }
+    }
+
+    /// Removes the will, and returns it with the session expiry. Both times are rounded up to whole seconds.
+    pub(crate) fn take_previous_connection(&mut self, now: Monotonic) -> PreviousConnection {
+        // At least 1, because a will without delay is published without another check of the access rules.
+        let seconds_until = |at: Monotonic| {
+            let seconds = (at - now).as_millis().div_ceil(1000).max(1);
+            u32::try_from(seconds).unwrap_or(u32::MAX)
+        };
+        let delay = self.will().map_or(0, |(due, _)| seconds_until(*due));
+        let delay = Duration::from_secs(delay.into());
+        PreviousConnection {
+            session_expiry: self.expires_at().map_or(u32::MAX, seconds_until),
+            will: self
+                .take_will()
+                .map(|will| Box::new(Will { delay, ..will })),
         }
     }
 
@@ -168,6 +195,18 @@ mod tests {
         DetachedSession::new(state, 60, will, WallTime(0), Now::default())
     }
 
+    fn will_with_delay(seconds: u64) -> Will {
+        Will {
+            delay: Duration::from_secs(seconds),
+            expiry: None,
+            qos: Qos::AtMostOnce,
+            retain: false,
+            topic: "t".into(),
+            forwarded: Box::default(),
+            payload: Box::default(),
+        }
+    }
+
     /// Each offline session has this state. A larger one would take 48 bytes, the next size of the allocator.
     #[test]
     fn the_state_fits_into_32_bytes() {
@@ -191,21 +230,21 @@ mod tests {
             outbound: Outbound::restore([(PacketId::MAX, None)]),
             ..SessionState::default()
         };
-        let will = Will {
-            delay: Duration::from_secs(1),
-            expiry: None,
-            qos: Qos::AtMostOnce,
-            retain: false,
-            topic: "t".into(),
-            forwarded: Box::default(),
-            payload: Box::default(),
-        };
+        let will = will_with_delay(1);
         let mut detached = detach(state, Some(will.clone()));
         assert_eq!(detached.take_due_will(Monotonic(999)), None);
         assert_eq!(detached.take_due_will(Monotonic(1000)), Some(will));
         assert!(detached.will().is_none());
         assert_eq!(detached.inflight_len(), 1);
         assert_eq!(detached.into_state().outbound.inflight_len(), 1);
+    }
+
+    #[test]
+    fn the_previous_connection_has_the_remaining_times() {
+        let mut detached = detach(SessionState::default(), Some(will_with_delay(30)));
+        let previous = detached.take_previous_connection(Monotonic(10_500));
+        assert_eq!(previous.session_expiry, 50);
+        assert_eq!(previous.will, Some(Box::new(will_with_delay(20))));
     }
 
     #[test]
