@@ -15,7 +15,7 @@ mod repeated;
 mod will;
 
 use dunlin_codec::{PropertiesBuf, Publish, ReasonCode};
-use dunlin_router::{Origin, Publication, Published, Recipients, Sender};
+use dunlin_router::{Obstacle, Origin, Publication, Published, Recipients, Sender};
 use dunlin_session::{
     Acknowledgement, Failure, IncomingPublish, MessageNumber, MessageParts, ProvenanceProperties,
     ResolvedTopic, Will,
@@ -328,6 +328,7 @@ impl Publisher {
             waits_at: self
                 .back_pressure
                 .queue_fill_level_that_blocks_publishing(client),
+            is_closing: self.back_pressure.is_disabled(),
         };
         let published = dispatch.publish_from_sender(&publication, &sender);
         let has_done_much = dispatch.should_yield();
@@ -364,9 +365,16 @@ impl Publisher {
             Ok(published) => self.finish_publish(client, turn, published, acknowledgement),
             Err(delayed) => {
                 let deferred_ack = acknowledgement.map(|one| client.mqtt.defer(one));
-                let delayed = DelayedPublish::new(delayed, origin, deferred_ack, derived);
-                self.back_pressure
-                    .block_input_until_published(&worker.counters, delayed);
+                // Apart from the store, only a lack of credit delays the message of a closing connection.
+                if self.back_pressure.is_disabled() && !matches!(delayed.obstacle, Obstacle::Store)
+                {
+                    self.back_pressure
+                        .drop_without_credit(client, &worker.counters);
+                } else {
+                    let delayed = DelayedPublish::new(delayed, origin, deferred_ack, derived);
+                    self.back_pressure
+                        .block_input_until_published(&worker.counters, delayed);
+                }
             }
         }
         if has_done_much {

@@ -18,7 +18,8 @@ pub enum MemoryPressure {
     Normal = 0,
     /// From 75 % of the memory budget: a warning; nothing is refused yet.
     Elevated = 1,
-    /// From 85 % of the memory budget: new persistent sessions and retained messages on new topics are refused.
+    /// From 85 % of the memory budget: new persistent sessions and retained messages on new topics are refused. The
+    /// last messages of a [closing connection](crate::Sender::is_closing) need credit.
     High = 2,
     /// Above the memory budget: all new sessions are refused. Messages are usually queued only on disk, or for connected
     /// clients that keep up. The largest queues in memory lose what their [`WhenFull`](crate::WhenFull) allows.

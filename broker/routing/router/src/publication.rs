@@ -83,6 +83,9 @@ pub struct Sender<'a> {
     /// How full a subscriber's queue must be before this message waits for space in it. `None` if the publisher can't
     /// be paused, so that the message never waits for a queue.
     pub waits_at: Option<QueueFillLevel>,
+    /// Whether the message is from the last input of a closing connection. It needs [credit](crate::Credit) only while
+    /// memory is short. The connection can't wait, so it drops a message that gets none.
+    pub is_closing: bool,
 }
 
 /// Source of a message. Determines which change is recorded together with it.

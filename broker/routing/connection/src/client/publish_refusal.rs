@@ -32,6 +32,8 @@ pub enum PublishRefusal {
     ControlTopic,
     /// The connection ended while the message waited for the client's rate limit.
     OverRateLimit,
+    /// The connection ended while memory was short, and another node had no credit for the message.
+    SlowNode,
     /// The access rules don't allow the message.
     Denied,
     /// The access rules don't allow the topic that the filter plugin at this position in the policy has set.
@@ -96,7 +98,9 @@ impl PublishRefusal {
         match self {
             PublishRefusal::PayloadTooLarge => Counter::PublishesTooLarge,
             PublishRefusal::StorageFull => Counter::PublishesStorageFull,
-            PublishRefusal::TenantFull | PublishRefusal::QueueFull => Counter::PublishesQueueFull,
+            PublishRefusal::TenantFull | PublishRefusal::QueueFull | PublishRefusal::SlowNode => {
+                Counter::PublishesQueueFull
+            }
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
                 Counter::PublishesUndecided
             }
@@ -121,6 +125,7 @@ impl PublishRefusal {
             | PublishRefusal::QueueFull
             | PublishRefusal::TenantFull
             | PublishRefusal::OverRateLimit
+            | PublishRefusal::SlowNode
             | PublishRefusal::NotRetained(_) => ReasonCode::QuotaExceeded,
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
                 ReasonCode::ImplementationSpecificError
@@ -164,6 +169,9 @@ impl PublishRefusal {
             PublishRefusal::ControlTopic => Some(CONTROL_TOPIC_REFUSAL),
             PublishRefusal::OverRateLimit => Some(
                 "the connection ended while messages waited for limits.messages_per_second or limits.bytes_per_second, or for these keys in [[rate_limits]] or [[tenants]]",
+            ),
+            PublishRefusal::SlowNode => Some(
+                "the connection ended while messages waited for a slow node, and memory is short (limits.memory)",
             ),
             PublishRefusal::PluginFailed | PublishRefusal::FilterFailed(_) => {
                 Some("a plugin failed")

@@ -436,7 +436,7 @@ impl Connection {
             && matches!(packet, Packet::Publish(publish) if publish.packet_id.is_some())
         {
             turn.worker.counters.add(Counter::PacketsReceived, 1);
-            turn.worker.counters.add(Counter::PublishesStorageFull, 1);
+            back_pressure.report_dropped_message(client, &turn.worker.counters);
             return true;
         }
         if let Packet::Publish(publish) = packet {

@@ -12,6 +12,7 @@ use dunlin_time::Monotonic;
 
 use crate::client::Client;
 use crate::client::filter_changes::FilterChanges;
+use crate::client::publish_refusal::PublishRefusal;
 use crate::publisher::blocked_input::{BlockedInput, WAIT_ENDED, WaitReason};
 use crate::publisher::delayed::{DelayedPublish, RemainingWork};
 use crate::publisher::derived_publish::DerivedPublish;
@@ -43,8 +44,11 @@ pub(crate) struct BackPressure {
     timeouts: u8,
     /// Whether the connection is closing, so that its packets no longer wait for slow subscribers and the store.
     is_disabled: bool,
-    /// Whether the closing connection has dropped a message that waited for the store or was refused by a queue.
+    /// Whether the closing connection has dropped a message that waited for the store, was refused by a queue, or got no
+    /// credit.
     has_dropped_message: bool,
+    /// Whether the first dropped message got no credit from another node.
+    lacks_credit: bool,
     /// Whether the client's earlier messages may still be in the queues of a node that has just failed.
     may_overtake_failed_node: bool,
 }
@@ -89,6 +93,25 @@ impl BackPressure {
     /// would otherwise overtake that message, which the client sends again on its next connection [MQTT-4.6.0-6].
     pub fn has_dropped_message(&self) -> bool {
         self.has_dropped_message
+    }
+
+    /// Drops a message for which another node has no credit, because the closing connection can't wait.
+    #[cold]
+    pub fn drop_without_credit(&mut self, client: &Client, counters: &WorkerCounters) {
+        self.has_dropped_message = true;
+        self.lacks_credit = true;
+        self.report_dropped_message(client, counters);
+    }
+
+    /// Counts a message that the closing connection drops, with the reason of the first one.
+    #[cold]
+    pub fn report_dropped_message(&self, client: &Client, counters: &WorkerCounters) {
+        if self.lacks_credit {
+            // Without a topic, all dropped messages share one incident.
+            client.report_refused(counters, &PublishRefusal::SlowNode.into(), "");
+        } else {
+            counters.add(Counter::PublishesStorageFull, 1);
+        }
     }
 
     /// Returns whether the connection is closing.

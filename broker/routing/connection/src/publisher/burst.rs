@@ -107,6 +107,7 @@ impl Publisher {
             waits_at: self
                 .back_pressure
                 .queue_fill_level_that_blocks_publishing(client),
+            is_closing: self.back_pressure.is_disabled(),
         };
         let (count, last) = worker
             .dispatch

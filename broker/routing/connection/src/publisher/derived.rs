@@ -123,6 +123,8 @@ impl DerivedMessages {
                 user_name: principal.username().unwrap_or_default(),
                 large_packet: None,
                 waits_at,
+                // The client's own message is already accepted, so this one must not be dropped.
+                is_closing: false,
             };
             let result = worker
                 .dispatch

@@ -12,8 +12,9 @@ use super::fan_out::FanOut;
 use super::plan::{LocalDelivery, Plan};
 use super::shared::has_remote_member;
 use crate::admission::{ResourceShortageDecisionInputs, Verdict, decide};
+use crate::memory::MemoryPressure;
 use crate::ports::{PendingAcks, ReadDecision, ReadRequest};
-use crate::publication::{Origin, Published};
+use crate::publication::{Origin, Published, Sender};
 use crate::queues::limits::{QueueLimits, WhenFull};
 use crate::queues::overflow::QueueFillLevel;
 use crate::retained::values::is_local_sys_message;
@@ -52,17 +53,16 @@ pub(super) enum NotAdmitted {
 }
 
 impl FanOut {
-    /// Returns why a planned message must wait or is refused, or `None` if it can be published now. `level` is how full
-    /// a subscriber's queue must be to make the message wait. If it is `None`, the message may wait for the store, but
-    /// not for queues.
+    /// Returns why a planned message must wait or is refused, or `None` if it can be published now.
     #[inline(always)]
     pub(super) fn check_admission(
         &mut self,
         router: &Router,
         plan: &Plan<'_>,
         origin: Origin,
-        level: Option<QueueFillLevel>,
+        sender: &Sender<'_>,
     ) -> Option<NotAdmitted> {
+        let level = sender.waits_at;
         if plan.must_wait_for_busy_store(&router.store, origin) {
             return Some(NotAdmitted::Wait(Obstacle::Store));
         }
@@ -77,8 +77,16 @@ impl FanOut {
         if found.is_some() || plan.remote.is_none() {
             return found;
         }
+        let level = match level {
+            Some(level) => level,
+            // Each closing connection may still have a whole socket buffer of messages.
+            None if sender.is_closing && router.memory_pressure() >= MemoryPressure::High => {
+                QueueFillLevel::Full
+            }
+            None => return None,
+        };
         // Credit comes last, so that a message that waits for something else uses none.
-        self.request_credit(router, plan, level?)
+        self.request_credit(router, plan, level)
             .map(NotAdmitted::Wait)
     }
 

@@ -168,7 +168,7 @@ impl Dispatch {
             fan_out.is_for_peers,
         );
         fan_out.plan_remote(&mut plan, origin, false);
-        let admission = fan_out.check_admission(router, &plan, origin, sender.waits_at);
+        let admission = fan_out.check_admission(router, &plan, origin, sender);
         let obstacle = match admission {
             None => None,
             Some(NotAdmitted::Wait(obstacle)) => Some(obstacle),
@@ -274,7 +274,7 @@ impl Dispatch {
             let mut plan =
                 Plan::for_subscription_batch(router, topic, &parts, matches, origin, false);
             fan_out.plan_remote(&mut plan, origin, false);
-            let admission = fan_out.check_admission(router, &plan, origin, sender.waits_at);
+            let admission = fan_out.check_admission(router, &plan, origin, sender);
             if admission.is_some() {
                 break;
             }

@@ -5,7 +5,7 @@ use dunlin_topic::TopicName;
 
 use super::Dispatch;
 use crate::ports::{Commit, OfflineDestination};
-use crate::publication::{Origin, Published};
+use crate::publication::{Origin, Published, Sender};
 use crate::publish::delay::{NotAdmitted, Obstacle};
 use crate::publish::fan_out::FanOut;
 use crate::publish::plan::Plan;
@@ -39,8 +39,12 @@ impl Dispatch {
         origin: Origin,
         waits_at: Option<QueueFillLevel>,
     ) -> Result<Published, Obstacle> {
+        let sender = Sender {
+            waits_at,
+            ..Sender::default()
+        };
         self.publish_owned_message(message, origin, |fan_out, router, plan| {
-            fan_out.check_admission(router, plan, origin, waits_at)
+            fan_out.check_admission(router, plan, origin, &sender)
         })
     }
 

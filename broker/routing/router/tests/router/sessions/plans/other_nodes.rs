@@ -1,6 +1,6 @@
 //! Plans that involve other nodes of a cluster.
 
-use dunlin_router::{FullQueue, Obstacle, QueueFillLevel, Sender, balance_groups};
+use dunlin_router::{FullQueue, MemoryPressure, Obstacle, QueueFillLevel, Sender, balance_groups};
 use dunlin_session::MessageNumber;
 use tokio::time::timeout;
 
@@ -422,6 +422,36 @@ async fn the_queue_for_a_node_shrinks_under_load_once_the_node_is_back() {
     wait = flood(&broker).unwrap();
     broker.detach(&queue, u32::MAX);
     assert!(!must_wait(&wait) && flood(&broker).is_none());
+}
+
+#[tokio::test]
+async fn a_closing_connection_needs_credit_only_while_memory_is_short() {
+    let settings = Settings {
+        back_pressure_timeout: Duration::from_secs(3600),
+        ..Settings::default()
+    };
+    let (broker, _) = Broker::in_cluster(settings, &nodes());
+    let queue = broker.attach("$node.3", true).await.unwrap().session;
+    let is_published = |payload: &'static [u8], is_closing| {
+        let sender = Sender {
+            is_closing,
+            ..Sender::default()
+        };
+        let mut dispatch = broker.dispatch.borrow_mut();
+        let published = dispatch.publish_from_sender(&publication("t", payload), &sender);
+        published.is_ok_and(|published| !published.is_refused)
+    };
+    let large = &[0; 10_000];
+    broker.router.set_memory_pressure(MemoryPressure::High);
+    assert!(is_published(large, true), "the node has credit");
+    assert!(flood(&broker).is_some());
+    let queued = queue.queue_len();
+    assert!(!is_published(large, true));
+    assert_eq!(queue.queue_len(), queued);
+    assert!(is_published(b"small", true), "the client sends little");
+    assert!(is_published(large, false), "the API needs no credit");
+    broker.router.set_memory_pressure(MemoryPressure::Elevated);
+    assert!(is_published(large, true));
 }
 
 #[tokio::test]
