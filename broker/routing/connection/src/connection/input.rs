@@ -432,8 +432,10 @@ impl Connection {
     #[inline(never)]
     fn delay(&mut self, turn: &Turn<'_, '_>, packet: &Packet<'_>, raw: &[u8]) -> bool {
         let (client, back_pressure) = (&mut self.client, &mut self.publisher.back_pressure);
+        // A QoS 0 message with a topic alias is dropped too, because a dropped message may have defined that alias.
         if back_pressure.has_dropped_message()
-            && matches!(packet, Packet::Publish(publish) if publish.packet_id.is_some())
+            && let Packet::Publish(publish) = packet
+            && (publish.packet_id.is_some() || publish.properties.topic_alias().is_some())
         {
             turn.worker.counters.add(Counter::PacketsReceived, 1);
             back_pressure.report_dropped_message(client, &turn.worker.counters);

@@ -278,6 +278,29 @@ async fn mqtt_4_6_0_6_no_message_overtakes_one_that_a_closing_connection_has_dro
 }
 
 #[tokio::test]
+async fn a_topic_alias_of_a_dropped_message_is_no_protocol_error() {
+    run(async |broker| {
+        let _subscriber = subscriber(broker, b's', 1).await;
+        let mut publisher = TcpStream::connect(broker.address).await.unwrap();
+        send(&mut publisher, b"\x10\x0e\0\x04MQTT\x05\x02\0\0\0\0\x01p").await;
+        let length = read(&mut publisher, 2).await[1];
+        read(&mut publisher, length.into()).await;
+        broker.store.set_busy(true);
+        send(&mut publisher, &[0x32, 6, 0, 1, b't', 0, 7, 0]).await;
+        let defines_alias = [0x32, 9, 0, 1, b'u', 0, 8, 3, 0x23, 0, 1];
+        send(&mut publisher, &defines_alias).await;
+        let uses_alias = [0x30, 6, 0, 0, 3, 0x23, 0, 1];
+        send(&mut publisher, &uses_alias).await;
+        drop(publisher);
+        let total = |counter| broker.metrics.total(counter);
+        crate::turns::yield_until(|| total(Counter::ConnectionsClosed) == 1).await;
+        assert_eq!(total(Counter::PublishesStorageFull), 3);
+        assert_eq!(total(Counter::ProtocolErrors), 0);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn qos_2_between_clean_sessions_waits_for_no_commit() {
     run(async |broker| {
         let mut clean = broker.client(&connect_clean(b'c')).await;
