@@ -28,7 +28,7 @@ use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::endpoints::close_reason::{CloseReason, PeerRefusal};
+use crate::endpoints::close_reason::{CloseReason, LinkError, PeerRefusal};
 use crate::endpoints::connection::{
     BULK_CONNECTION, CONNECTION_COUNT, CONTROL_CONNECTION, FRAME_CONNECTION_COUNT,
     STREAMS_CONNECTION, channel_of,
@@ -118,6 +118,7 @@ async fn run(
     }
 
     let mut next = None;
+    let mut refusal = None;
     let (closing, reason) = loop {
         tokio::select! {
             // The first connection that ends explains why the link ended. The others end as a consequence.
@@ -125,7 +126,13 @@ async fn run(
                 let reason = reason.unwrap_or_else(|error| format!("internal error: {error}"));
                 break (CloseReason::LinkEnded, reason);
             }
-            reason = paths.failed() => break (CloseReason::LinkEnded, reason),
+            error = paths.failed() => {
+                // Paths run on other threads, so a refusal can reach a path before the link's own connections.
+                if let LinkError::Refused(refused) = &error {
+                    refusal = Some(*refused);
+                }
+                break (CloseReason::LinkEnded, error.to_string());
+            }
             () = &mut exited => break (CloseReason::LinkEnded, "its process has exited".into()),
             Ok(stop) = stop.wait_for(Option::is_some) => break match *stop {
                 Some(StopReason::Removed) => (CloseReason::Removed, "the node was removed from the cluster, or is a failover instance that has ended".into()),
@@ -145,7 +152,7 @@ async fn run(
     };
 
     // Read before this node closes the connections, which replaces their reasons.
-    let refusal = connections.iter().find_map(PeerRefusal::of);
+    let refusal = refusal.or_else(|| connections.iter().find_map(PeerRefusal::of));
     peer.outboxes.iter().for_each(Outbox::close);
     paths.stop_sending();
     let mut written = writers.count();

@@ -101,8 +101,8 @@ impl CloseReason {
 /// Error code of a connection that was dropped without a reason.
 const NO_REASON: VarInt = VarInt::from_u32(0);
 
-/// Reason why an attempt to establish a link to a peer failed.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+/// Reason why an attempt to establish a link to a peer failed, or why a message path has ended a link.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LinkError {
     /// The peer has another link to this node or is establishing one, and keeps that link. Also used if the peer
     /// dropped the connection without a reason.

@@ -16,7 +16,7 @@ use tokio::task::JoinError;
 use tokio::time::{sleep, timeout};
 
 use crate::endpoints::addresses::ConnectError;
-use crate::endpoints::close_reason::{CloseReason, LinkError};
+use crate::endpoints::close_reason::{CloseReason, LinkError, PeerRefusal};
 use crate::endpoints::connection::{
     HANDSHAKE_TIMEOUT, LARGE_MESSAGE_CONNECTION, WORKER_CONNECTION_NUMBER,
 };
@@ -79,8 +79,8 @@ pub(crate) async fn accept(
     Ok(())
 }
 
-fn explain_panic(error: JoinError) -> String {
-    format!("internal error: {error}")
+fn explain_panic(error: JoinError) -> LinkError {
+    format!("internal error: {error}").into()
 }
 
 /// State of a task that runs one connection for MQTT messages (a message path). When the link to the peer ends, it
@@ -108,7 +108,7 @@ impl PathTask {
         path: Arc<PathConnection>,
         part: LinkConnection,
         handler: Arc<dyn PathHandler>,
-    ) -> String {
+    ) -> LinkError {
         let (from, phase, writing) = (self.peer.node, self.phase, self.writing);
         let reply: Arc<dyn ReturnPath> = path.clone();
         let admit = |frame_bytes| handler.admit_large_frame(frame_bytes);
@@ -128,10 +128,11 @@ impl PathTask {
             write_frames(&path.outbox, part.send).await;
             drop(writing);
         };
-        match select(pin!(read), pin!(write)).await {
+        let reason = match select(pin!(read), pin!(write)).await {
             Either::Left((reason, _)) => reason,
             Either::Right(((), read)) => read.await,
-        }
+        };
+        PeerRefusal::of(&path.connection).map_or(LinkError::Other(reason), LinkError::Refused)
     }
 }
 
@@ -169,7 +170,7 @@ impl OutgoingPath {
     }
 
     /// Returns why the path failed, or `None` if the link ended before the path was connected.
-    async fn run(self, endpoint: PathEndpoint) -> Option<String> {
+    async fn run(self, endpoint: PathEndpoint) -> Option<LinkError> {
         let connect = async {
             if let Ok(Ok(part)) = timeout(FIRST_ATTEMPT_TIMEOUT, self.connect(&endpoint)).await {
                 return Ok(part);
@@ -185,7 +186,10 @@ impl OutgoingPath {
         };
         let part = match connected {
             Ok(part) => part,
-            Err(error) => return Some(format!("cannot open a connection for messages: {error}")),
+            Err(refused @ LinkError::Refused(_)) => return Some(refused),
+            Err(error) => {
+                return Some(format!("cannot open a connection for messages: {error}").into());
+            }
         };
         let Some(added) = self.task.paths.add(&part.connection, Some(self.outbox)) else {
             return Some("the link has too many connections".into());

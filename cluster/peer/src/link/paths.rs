@@ -17,7 +17,7 @@ use quinn::Connection;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::endpoints::close_reason::CloseReason;
+use crate::endpoints::close_reason::{CloseReason, LinkError};
 use crate::endpoints::connection::{WORKER_CONNECTION_NUMBER, max_buffered_bytes};
 use crate::link::outbox::Outbox;
 use crate::transport::{ChannelCounts, MessagePath, ReturnPath, SendError};
@@ -106,7 +106,7 @@ pub(crate) struct LinkPaths {
     /// Channel that closes when all writers are done. Each task of a path holds a receiver until the peer has
     /// acknowledged the task's last frame.
     pub writing: watch::Sender<()>,
-    failure: watch::Sender<Option<String>>,
+    failure: watch::Sender<Option<LinkError>>,
 }
 
 /// QUIC connection of a message path, opened by either node.
@@ -185,17 +185,18 @@ impl LinkPaths {
     }
 
     /// Reports that a path has failed, which ends the link.
-    pub fn fail(&self, reason: String) {
+    pub fn fail(&self, reason: LinkError) {
         self.failure.send_modify(|first| {
             first.get_or_insert(reason);
         });
     }
 
     /// Waits until a path fails, and returns the reason.
-    pub async fn failed(&self) -> String {
+    pub async fn failed(&self) -> LinkError {
         let mut failure = self.failure.subscribe();
         let reason = failure.wait_for(Option::is_some).await;
-        reason.ok().and_then(|it| it.clone()).unwrap_or_default()
+        let reason = reason.ok().and_then(|it| it.clone());
+        reason.expect("`self` has the sender, so the wait only ends with a failure")
     }
 
     /// Refuses further frames.

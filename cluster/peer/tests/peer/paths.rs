@@ -3,12 +3,13 @@
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use dunlin_peer::MessagePath::{Large, Worker};
 use dunlin_peer::{
-    BoxFuture, Channel, FramePermit, NodeId, PathHandler, PathHandlers, ReturnPath, SendError,
-    Transport,
+    BoxFuture, Channel, FramePermit, Identity, NodeId, PathHandler, PathHandlers, PeerRefusal,
+    ReturnPath, SendError, Transport,
 };
 use tokio::sync::Semaphore;
 
@@ -185,6 +186,24 @@ fn a_failed_path_ends_the_link_and_works_on_the_next_one() {
     a.node.wait_connected();
     a.send(&b, Worker(0), "again");
     assert_eq!(b.next_frame().1, "again");
+}
+
+#[test]
+fn a_refusal_that_only_a_path_gets_counts_for_the_link() {
+    let cluster = Cluster::new(1);
+    let a = WorkerNode::running(&cluster, 1, 1);
+    let b = WorkerNode::new(&cluster, 2, 1);
+    link(&[&a.node, &b.node]);
+    let last_year = SystemTime::now() - Duration::from_secs(365 * 86_400);
+    let expired = Identity::generate(&cluster.authority, b.node.id, last_year);
+    let expired = expired.expect("an identity");
+    b.node.quic.set_identity(expired).expect("an identity");
+    b.send(&a, Worker(0), "refused");
+    drop(b.start_worker(0));
+
+    let refusal = PeerRefusal::CertificateExpired;
+    assert_eq!(b.node.wait_disconnected().1, refusal.to_string());
+    assert_eq!(b.node.status(a.node.id).refusal, Some(refusal));
 }
 
 #[tokio::test]
