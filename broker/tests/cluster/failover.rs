@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::nodes::{
     SHORT_LEASE, ask_for_session, cluster_address, cluster_command, connect_persistent, own_status,
-    three_nodes, three_nodes_with,
+    request_status, three_nodes, three_nodes_with,
 };
 use crate::replication::expect_replicas;
 
@@ -43,6 +43,15 @@ pub fn follower(nodes: &[Daemon], of: usize) -> usize {
     });
     let has_copy = |node: &Daemon| own_status(node)["name"] == copy;
     nodes.iter().position(has_copy).expect("a node")
+}
+
+/// Waits for a failover of `n0`, and returns the index of the node that runs the instance. That is not the [`follower`]
+/// if its replica has become outdated, or if it has missed its turn.
+fn failover_parent(nodes: &[Daemon; 3]) -> usize {
+    WAIT.some("a failover", || {
+        let (_, status) = request_status(&nodes[1]);
+        (1..3_usize).find(|at| status.contains(&format!("n0 beside n{at}")))
+    })
 }
 
 /// Waits until all replicas are current, and each node is the first to take over from one other, as the leader places them.
@@ -141,8 +150,8 @@ fn an_instance_exits_after_the_failback_even_if_it_hangs() {
     create_session(&nodes[0], "patient");
     for hangs in [false, true] {
         expect_even_replicas(&nodes);
-        let at = follower(&nodes, 0);
         nodes[0].crash();
+        let at = failover_parent(&nodes);
         resume(&nodes[at], "patient").disconnect();
         let [instance] = instances(&nodes[at])[..] else {
             panic!("not one instance");
@@ -169,8 +178,8 @@ fn a_failback_is_not_logged_as_the_removal_of_a_node() {
     let mut nodes = three_nodes_with("cluster.name = \"n{node}\"\n");
     create_session(&nodes[0], "patient");
     expect_even_replicas(&nodes);
-    let at = follower(&nodes, 0);
     nodes[0].crash();
+    let at = failover_parent(&nodes);
     let _client = resume(&nodes[at], "patient");
     nodes[0].start_again();
     WAIT.until("the failback", || instances(&nodes[at]).is_empty());
@@ -202,10 +211,7 @@ fn returning_nodes_with_the_only_replicas_of_each_other_get_their_sessions_back(
     };
 
     nodes[0].crash();
-    let at = WAIT.some("a failover", || {
-        let status = cluster_command(&nodes[1], &["status", "--json"]);
-        (1..3_usize).find(|at| status.contains(&format!("n0 beside n{at}")))
-    });
+    let at = failover_parent(&nodes);
     let [first, parent, second] = nodes.get_disjoint_mut([0, at, 3 - at]).expect("three");
     parent.expect_log(TAKEOVER);
     // The first node must not get its sessions back, but the second failover needs its vote.

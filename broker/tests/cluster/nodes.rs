@@ -118,7 +118,7 @@ fn admin_token(node: &Daemon) -> String {
 }
 
 /// Asks a node for the status of the cluster. Polling with `dunlin cluster status` would keep a core busy.
-fn request_status(node: &Daemon) -> (u16, String) {
+pub fn request_status(node: &Daemon) -> (u16, String) {
     let token = format!("Authorization: Bearer {}\r\n", admin_token(node));
     let (code, _, text) = node.http_with("GET", "/api/v1/cluster", &token, "");
     (code, text)
