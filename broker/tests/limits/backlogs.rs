@@ -82,6 +82,22 @@ fn a_backup_restores_a_backlog_without_loading_it() {
 }
 
 #[test]
+fn a_purged_qos_2_message_is_not_queued_although_its_packet_id_stays_in_use() {
+    let daemon = Daemon::with("");
+    let mut client = resume(&daemon);
+    client.subscribe("t", Qos::ExactlyOnce);
+    let mut publisher = daemon.client("publisher");
+    publisher.publish("t", b"x", Qos::ExactlyOnce);
+    client.receive().publish();
+    client.lose();
+    daemon.expect_metric("queued_messages", 1);
+    let mut purge = Command::new(binary());
+    purge.args(["purge", "away", "--admin", &daemon.admin().to_string()]);
+    Program::start(&mut purge).succeed();
+    daemon.expect_metric("queued_messages", 0);
+}
+
+#[test]
 fn a_purge_empties_a_backlog_for_good_and_keeps_the_session() {
     let mut daemon = with_backlog("", 2000);
     // These messages stay in flight.

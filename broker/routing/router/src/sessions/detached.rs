@@ -115,6 +115,12 @@ impl DetachedSession {
         state.map_or(0, |state| state.outbound.inflight_len())
     }
 
+    /// Returns the number of inflight messages that are sent again, without those for which only PUBREL is left.
+    pub(crate) fn unacknowledged_len(&self) -> usize {
+        let state = self.unfinished_state();
+        state.map_or(0, |state| state.outbound.deliveries().count())
+    }
+
     /// Removes matching inflight messages like [`Outbound::remove_deliveries`](dunlin_session::Outbound::remove_deliveries).
     pub(crate) fn remove_deliveries(
         &mut self,

@@ -15,7 +15,7 @@ use super::detached::DetachedSession;
 use super::directory::{Directory, DirectoryEntry, SessionOwner};
 use super::leftovers::CleanupQueue;
 use super::memory_limit::SessionMemory;
-use super::session::{NODE_CLIENT_ID_PREFIX, Session};
+use super::session::{NODE_CLIENT_ID_PREFIX, QueueOwner, Session};
 use crate::ports::Urgency;
 use crate::settings::Settings;
 use crate::store_log::StoreLog;
@@ -79,7 +79,10 @@ impl SessionTable {
     pub fn pending_messages(&self, client_id: &str) -> usize {
         let mut shard = self.directory.lock(client_id);
         shard.entry().map_or(0, |entry| {
+            let is_client = entry.session.owner() == QueueOwner::Client;
             let unacknowledged = match &entry.owner {
+                SessionOwner::Detached(detached) if is_client => detached.unacknowledged_len(),
+                // A node or bridge isn't done with its queue until it has also got each PUBREL.
                 SessionOwner::Detached(detached) => detached.inflight_len(),
                 SessionOwner::Connection => 0,
             };
