@@ -184,6 +184,12 @@ impl ConnectingClient {
         grant: &Grant,
     ) {
         let client_info = self.client_info(negotiated, principal, grant);
+        // A delayed will counts as that of the session's last user, so a ban of an earlier user would miss it.
+        if attached.previous.will.is_some()
+            && attached.session.client_info().user != client_info.user
+        {
+            attached.previous.will = None;
+        }
         record_identity(
             &self.worker.router,
             attached,

@@ -1,5 +1,6 @@
 //! Wills and sessions of connections that end before CONNACK, after which a relaying node sends CONNECT again.
 
+use dunlin_auth::Grant;
 use dunlin_codec::ReasonCode;
 use dunlin_connection::PreAuthenticated;
 use dunlin_metrics::Counter;
@@ -70,6 +71,29 @@ async fn relayed_attempts_keep_the_session_and_the_will_of_the_previous_connecti
         let mut client = broker.connect_in_memory();
         attach(&broker, &mut client, &connect(true, 60, b'4')).await;
         assert_eq!(broker.metrics.total(Counter::WillsPublished), 1);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_relayed_attempt_of_another_user_does_not_inherit_a_will() {
+    run(async {
+        let broker = Broker::start();
+        let mut client = broker.connect_in_memory();
+        attach(&broker, &mut client, &connect(true, 60, b'1')).await;
+        assert!(!is_session_present(&broker, &mut client).await);
+        hang_up(&broker, client).await;
+        let session = broker.router.session("a").unwrap();
+        assert!(session.has_will());
+
+        let mut relay = broker.connect_relayed(PreAuthenticated {
+            grant: Grant::for_user(Some("other".into())),
+            ..PreAuthenticated::default()
+        });
+        attach(&broker, &mut relay, &connect(false, 60, b'2')).await;
+        send_away(&broker, &mut relay).await;
+        assert!(!session.has_will());
+        assert_eq!(broker.metrics.total(Counter::WillsPublished), 0);
     })
     .await;
 }
