@@ -99,11 +99,6 @@ impl QueuedClients {
         self.queues.lock().values().any(has)
     }
 
-    /// Returns whether all messages that this process has queued are known to be delivered.
-    pub fn are_all_delivered(&self) -> bool {
-        self.undelivered_count.load(Ordering::Relaxed) == 0
-    }
-
     pub fn contains(&self, client_id: &str) -> bool {
         let queues = self.queues.lock();
         queues.values().any(|it| it.clients.contains_key(client_id))

@@ -36,11 +36,13 @@ impl Node {
         let directory = self.directory();
         while self.wait_until_ready().await.is_ok() {
             let epoch = self.links().own_epoch();
-            let is_expected = |store| {
-                directory.owner(store).is_some() || directory.is_store_available_soon(store)
+            let is_awaited = |store: StoreId| {
+                let is_expected =
+                    directory.owner(store).is_some() || directory.is_store_available_soon(store);
+                is_expected && !router.is_node_queue_offline_and_empty(store.get())
             };
             // After the timeout, nobody waits any more. Nodes that start later need the report anyway.
-            let delivered = self.wait_for_queues(&router, is_expected);
+            let delivered = self.wait_for_queues(&router, is_awaited);
             let _ = timeout(EARLIER_QUEUES_TIMEOUT, delivered).await;
             self.report_queues_delivered_before(epoch);
             let has_ended = || self.links().own_epoch() != epoch;
@@ -56,7 +58,14 @@ impl Node {
         let reported = self
             .store_id()
             .map(|it| earlier_queues.delivered_before(it));
-        if reported == Some(epoch) && self.claims().queued.are_all_delivered() {
+        let Some(router) = self.router.upgrade() else {
+            return;
+        };
+        // `queued` learns of deliveries with a delay, and not at all once the stop has closed a queue's connection.
+        let undelivered = self.claims().queued.undelivered();
+        let mut stores = undelivered.into_iter().map(|(store, _)| store);
+        let are_empty = stores.all(|store| router.is_node_queue_offline_and_empty(store));
+        if reported == Some(epoch) && are_empty {
             self.report_queues_delivered_before(Epoch(epoch.0 + 1));
         }
     }

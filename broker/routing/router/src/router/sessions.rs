@@ -68,6 +68,13 @@ impl Router {
         self.pending_messages(&format!("{NODE_CLIENT_ID_PREFIX}{store_id}")) > 0
     }
 
+    /// Returns whether the queue for another node's session store has neither messages nor a connection, which could
+    /// have some in flight.
+    pub fn is_node_queue_offline_and_empty(&self, store_id: u16) -> bool {
+        let client_id = format!("{NODE_CLIENT_ID_PREFIX}{store_id}");
+        self.sessions.is_offline_and_empty(&client_id)
+    }
+
     /// Returns the number of queued messages of a client's session. For an offline client, this includes messages that
     /// were sent but not acknowledged.
     pub fn pending_messages(&self, client_id: &str) -> usize {

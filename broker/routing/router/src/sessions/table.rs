@@ -90,6 +90,16 @@ impl SessionTable {
         })
     }
 
+    /// Returns whether a client's session is missing, or is offline without queued or unacknowledged messages.
+    pub fn is_offline_and_empty(&self, client_id: &str) -> bool {
+        let mut shard = self.directory.lock(client_id);
+        shard.entry().is_none_or(|entry| {
+            matches!(&entry.owner, SessionOwner::Detached(detached) if detached.inflight_len() == 0)
+                && entry.session.queue_len() == 0
+                && entry.session.queued_and_reserved() == 0
+        })
+    }
+
     /// Returns the queue of messages for sessions on another node, and creates it if necessary. `store_id` is the ID of
     /// that node's session store.
     pub fn get_or_create_node_queue(&self, store_id: u16) -> Arc<Session> {

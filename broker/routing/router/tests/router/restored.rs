@@ -454,6 +454,21 @@ async fn a_connection_that_follows_its_session_keeps_its_stored_will() {
 }
 
 #[tokio::test]
+async fn only_a_node_queue_without_messages_and_connection_is_known_to_be_empty() {
+    let broker = Broker::new();
+    let mut session = broker.session("$node.2", 1);
+    session.queue = vec![delivery("t", b"queued")];
+    broker.restore(session);
+    let mut empty = broker.session("$node.3", 1);
+    empty.id = SessionId::new(0, 8);
+    broker.restore(empty);
+    let is_empty = |store| broker.router.is_node_queue_offline_and_empty(store);
+    assert_eq!([2, 3, 4].map(is_empty), [false, true, true]);
+    let _attached = broker.attach("$node.3").await;
+    assert!(!is_empty(3), "its connection may have messages in flight");
+}
+
+#[tokio::test]
 async fn the_queue_for_a_removed_store_passes_on_only_messages_for_shared_subscriptions() {
     let broker = Broker::new();
     let shared = Delivery {
