@@ -50,22 +50,19 @@ impl Node {
         }
     }
 
-    /// Tells the other nodes that they needn't wait for this node's queues after its stop, if those are empty. No
-    /// client may publish here afterwards.
+    /// Tells the other nodes that they needn't wait for this node's queues after its stop, if those are empty.
     pub fn report_empty_queues(&self) {
-        let epoch = self.links().own_epoch();
-        let earlier_queues = &self.links().earlier_queues;
-        let reported = self
-            .store_id()
-            .map(|it| earlier_queues.delivered_before(it));
-        let Some(router) = self.router.upgrade() else {
+        // A hurried stop skips the shutdown of the router, so clients can still publish.
+        let router = self.router.upgrade().filter(|it| it.is_shutting_down());
+        let (Some(router), Some(own)) = (router, self.store_id()) else {
             return;
         };
+        let epoch = self.links().own_epoch();
+        let are_earlier_delivered = self.links().earlier_queues.delivered_before(own) == epoch;
         // `queued` learns of deliveries with a delay, and not at all once the stop has closed a queue's connection.
         let undelivered = self.claims().queued.undelivered();
-        let mut stores = undelivered.into_iter().map(|(store, _)| store);
-        let are_empty = stores.all(|store| router.is_node_queue_offline_and_empty(store));
-        if reported == Some(epoch) && are_empty {
+        let is_empty = |(store, _): &(u16, u64)| router.is_node_queue_offline_and_empty(*store);
+        if are_earlier_delivered && undelivered.iter().all(is_empty) {
             self.report_queues_delivered_before(Epoch(epoch.0 + 1));
         }
     }
