@@ -246,6 +246,31 @@ fn a_node_stops_although_its_follower_hangs() {
 }
 
 #[test]
+fn a_node_without_sessions_sends_its_queues_before_it_stops() {
+    let mut nodes = three_replicated_nodes(&format!("{SETTINGS}cluster.lease = \"30s\"\n"));
+    let mut subscriber = nodes[1].client("subscriber");
+    subscriber.subscribe("t", Qos::AtMostOnce);
+    let mut publisher = nodes[0].client("publisher");
+    nodes[1].signal(Signal::STOP);
+    // The socket of the paused node has no room for these messages.
+    let payloads: Vec<_> = (0..10).map(|number| vec![number; 100_000]).collect();
+    for payload in &payloads {
+        publisher.publish("t", payload, Qos::AtLeastOnce);
+    }
+    nodes[0].signal(Signal::TERM);
+    publisher.expect_end(ReasonCode::UseAnotherServer);
+    nodes[1].signal(Signal::CONT);
+    nodes[2]
+        .client("publisher")
+        .publish("t", b"newer", Qos::AtLeastOnce);
+    for payload in &payloads {
+        subscriber.expect_message("t", payload);
+    }
+    subscriber.expect_message("t", b"newer");
+    assert!(nodes[0].wait().success());
+}
+
+#[test]
 fn all_nodes_can_stop_together_or_one_after_another() {
     let mut nodes = three_replicated_nodes(SETTINGS);
     for (at, node) in nodes.iter().enumerate() {

@@ -11,7 +11,7 @@ use dunlin_peer::{BoxFuture, Channel, LinkStream, PeerStatus, SendError, Transpo
 use parking_lot::Mutex;
 
 pub(crate) use broker::Broker;
-pub(crate) use states::{apply_command, cluster_of_version, id};
+pub(crate) use states::{apply, apply_command, cluster_of_version, id};
 
 /// Transport that collects frames instead of sending them.
 #[derive(Default)]

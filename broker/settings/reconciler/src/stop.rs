@@ -138,7 +138,7 @@ async fn disconnect_clients(
     mut deadline: Instant,
 ) {
     let router = options.router;
-    let drained = timeout_at(deadline, drain_clean_sessions(steps, options));
+    let drained = timeout_at(deadline, drain_clean_sessions(steps, options, deadline));
     let (prepared, _) = tokio::join!(steps.prepare_move(options.drain_timeout), drained);
     let reason = if steps.has_live_peers() {
         ReasonCode::UseAnotherServer
@@ -164,7 +164,11 @@ async fn disconnect_clients(
 
 /// Waits for the bridges, and sends clients with clean sessions to other nodes gradually. Clients with persistent
 /// sessions stay, because no other node can serve them yet.
-async fn drain_clean_sessions(steps: &impl StopSteps, options: &StopOptions<'_>) {
+async fn drain_clean_sessions(
+    steps: &impl StopSteps,
+    options: &StopOptions<'_>,
+    deadline: Instant,
+) {
     // The bridges stop first, because they need the broker to complete messages in flight. They get half of the time,
     // and clients the other half.
     let half = options.drain_timeout / 2;
@@ -178,6 +182,12 @@ async fn drain_clean_sessions(steps: &impl StopSteps, options: &StopOptions<'_>)
         // Finish the wills of the disconnected clients before the queues for other nodes close and this node is marked
         // as down.
         steps.finish_wills().await;
+        // Without a handover, what is left in those queues would wait for this node's return, and newer messages of its
+        // clients would arrive first.
+        let left = deadline.saturating_duration_since(Instant::now() + CLOSE_TIMEOUT);
+        if let Some(cluster) = options.router.cluster() {
+            let _ = timeout(half.min(left), cluster.flush()).await;
+        }
     }
 }
 

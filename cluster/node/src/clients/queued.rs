@@ -176,11 +176,12 @@ impl QueuedClients {
 }
 
 /// Returns the number of unacknowledged messages in this node's queue for the node that serves `store`. Returns `None`
-/// while the MQTT connection over which that node receives the queue is down.
+/// if there are some, but the MQTT connection over which that node receives the queue is down.
 pub async fn count_waiting(router: &Router, store: u16) -> Option<usize> {
-    let Some(queue) = router.node_queue(store) else {
+    if router.is_node_queue_offline_and_empty(store) {
         return Some(0);
-    };
+    }
+    let queue = router.node_queue(store)?;
     // The backlog is read first, so that messages that are loaded meanwhile are not missed.
     let unsent = || queue.deferred().messages + queue.queued_and_reserved();
     // The queue is read twice, because a message may be between queue and connection during one of the reads.

@@ -171,7 +171,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::testing::states::{apply, apply_command, cluster_of_version, id};
+    use crate::testing::{apply, apply_command, cluster_of_version, id};
 
     /// Node 1 of a cluster, which watches the store of node 2.
     struct Watcher {

@@ -36,13 +36,11 @@ impl Node {
         let directory = self.directory();
         while self.wait_until_ready().await.is_ok() {
             let epoch = self.links().own_epoch();
-            let is_awaited = |store: StoreId| {
-                let is_expected =
-                    directory.owner(store).is_some() || directory.is_store_available_soon(store);
-                is_expected && !router.is_node_queue_offline_and_empty(store.get())
+            let is_expected = |store| {
+                directory.owner(store).is_some() || directory.is_store_available_soon(store)
             };
             // After the timeout, nobody waits any more. Nodes that start later need the report anyway.
-            let delivered = self.wait_for_queues(&router, is_awaited);
+            let delivered = self.wait_for_queues(&router, is_expected);
             let _ = timeout(EARLIER_QUEUES_TIMEOUT, delivered).await;
             self.report_queues_delivered_before(epoch);
             let has_ended = || self.links().own_epoch() != epoch;
