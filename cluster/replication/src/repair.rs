@@ -107,11 +107,26 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
 
     /// Extends the local log with data from outdated copies, which lack recent changes but can still be longer than a
     /// local log that damage has shortened. This is the last resort, after all nodes with an up-to-date copy have
-    /// answered.
-    pub async fn fetch_end_from_outdated_copies(&mut self) -> io::Result<()> {
+    /// answered. `have_answered` tells whether all nodes with an outdated copy have answered too.
+    pub async fn fetch_end_from_outdated_copies(
+        &mut self,
+        mut have_answered: bool,
+    ) -> io::Result<()> {
+        let disk = self.local.disk;
+        let last = match LogEnd::examine(disk)?.marked {
+            Some(marked) => marked.segment,
+            None => dunlin_log::segment_numbers(disk)?.pop().unwrap_or(0),
+        };
         let is_usable = |source: &&mut RemoteCopy<S>| !source.is_current && !source.has_gap();
-        for source in self.sources.values_mut().filter(is_usable) {
-            self.local.extend(source).await?;
+        let mut sources = Vec::from_iter(self.sources.values_mut().filter(is_usable));
+        // A copy that ends before the last local segment may end in batches that a former owner never committed. They
+        // would take the positions of that segment's batches, so every other copy gets to restore the segment first.
+        sources.sort_by_key(|source| source.end.segment < last);
+        for source in sources {
+            if have_answered || source.end.segment >= last {
+                self.local.extend(source).await?;
+            }
+            have_answered &= source.has_answered();
         }
         Ok(())
     }

@@ -189,7 +189,10 @@ impl<'a> CopyCheck<'a> {
             have_answered: absent(&self.repair, &self.holders.current).is_empty(),
         };
         if self.step(extended) == Step::FetchOutdatedEnd {
-            self.repair.fetch_end_from_outdated_copies().await?;
+            let have_answered = self.absent().is_empty();
+            self.repair
+                .fetch_end_from_outdated_copies(have_answered)
+                .await?;
             self.end = LogEnd::examine(self.disk)?;
         }
         if self.has_changed() {

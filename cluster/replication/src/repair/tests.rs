@@ -84,7 +84,7 @@ async fn repair(own: &(impl Disk + Clone), other: &MemoryDisk, is_other_current:
         let source = RemoteCopy::open(near, store, is_other_current).await?;
         repair.sources.insert(NodeId(NonZeroU64::MIN), source);
         repair.fetch_end().await?;
-        repair.fetch_end_from_outdated_copies().await?;
+        repair.fetch_end_from_outdated_copies(true).await?;
         for segment in damaged(own) {
             repair.repair_segment(segment, u64::MAX).await?;
         }

@@ -121,6 +121,62 @@ async fn a_longer_outdated_copy_fills_no_gap_before_a_fork() {
     assert!(own.files() == before);
 }
 
+/// Extends `own` from two outdated copies, whose node IDs are in the given order.
+async fn extend(own: &MemoryDisk, others: [&MemoryDisk; 2], have_answered: bool) {
+    let (first_near, first_far) = tokio::io::duplex(1 << 16);
+    let (second_near, second_far) = tokio::io::duplex(1 << 16);
+    let extended = async {
+        let store = StoreId::new(1).expect("not 0");
+        let mut repair = Repair::new(own, true);
+        for (id, near) in [
+            (NonZeroU64::MIN, first_near),
+            (NonZeroU64::MAX, second_near),
+        ] {
+            let source = RemoteCopy::open(near, store, false).await?;
+            repair.sources.insert(NodeId(id), source);
+        }
+        repair.fetch_end_from_outdated_copies(have_answered).await
+    };
+    let first: Arc<dyn Disk> = Arc::new(others[0].clone());
+    let second: Arc<dyn Disk> = Arc::new(others[1].clone());
+    let (extended, first_served, second_served) = tokio::join!(
+        extended,
+        serve_copy(first_far, async |_| Ok(Some(first))),
+        serve_copy(second_far, async |_| Ok(Some(second))),
+    );
+    first_served.and(second_served).expect("they are readable");
+    extended.expect("it is written");
+}
+
+#[tokio::test]
+async fn uncommitted_batches_of_a_former_owner_do_not_displace_the_last_segment() {
+    let intact = filled();
+    let forked = intact.copy();
+    append(&forked, 99..100);
+    let log = open(&intact);
+    log.append(&[14; 3000], Urgency::Now);
+    log.commit_all().expect("it is written");
+    let end = log.end();
+    assert_eq!(end.segment, 5);
+    drop(log);
+
+    for is_emptied in [false, true] {
+        let own = intact.copy();
+        LogEnd::expect(&own, end).expect("it is written");
+        if is_emptied {
+            change(&own, 5, Vec::clear);
+        } else {
+            change(&own, 5, |file| file[14] ^= 2);
+        }
+        // The node that has the last segment is absent at first.
+        let before = own.files();
+        extend(&own, [&forked, &forked], false).await;
+        assert!(own.files() == before);
+        extend(&own, [&forked, &intact], true).await;
+        assert_eq!(records(&own), records(&intact));
+    }
+}
+
 #[tokio::test]
 async fn the_last_batch_of_an_outdated_copy_is_recognized_by_its_remains() {
     const LAST: usize = 48 + 3 * 652;
