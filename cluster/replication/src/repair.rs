@@ -117,8 +117,14 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
             Some(marked) => marked.segment,
             None => dunlin_log::segment_numbers(disk)?.pop().unwrap_or(0),
         };
-        let is_usable = |source: &&mut RemoteCopy<S>| !source.is_current && !source.has_gap();
-        let mut sources = Vec::from_iter(self.sources.values_mut().filter(is_usable));
+        let forked = self.find_copies_contradicting_headerless_segments().await?;
+        let mut sources = Vec::new();
+        for (node, source) in &mut self.sources {
+            have_answered &= source.has_answered();
+            if !source.is_current && !source.has_gap() && !forked.contains(node) {
+                sources.push(source);
+            }
+        }
         // A copy that ends before the last local segment may end in batches that a former owner never committed. They
         // would take the positions of that segment's batches, so every other copy gets to restore the segment first.
         sources.sort_by_key(|source| source.end.segment < last);
@@ -241,6 +247,42 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the nodes whose copies contradict a local segment after the last valid header. Such a copy has another
+    /// segment with that number, or uses the segment's positions in an earlier one.
+    async fn find_copies_contradicting_headerless_segments(
+        &mut self,
+    ) -> io::Result<BTreeSet<NodeId>> {
+        let disk = self.local.disk;
+        let end = LogEnd::examine(disk)?;
+        let mut headerless = dunlin_log::segment_numbers(disk)?;
+        headerless.retain(|segment| *segment > end.valid.segment);
+        let mut forked = BTreeSet::new();
+        for segment in headerless {
+            let own = SegmentImage::read(disk, segment)?;
+            let mut first_position = u64::MAX;
+            for (node, source) in &mut self.sources {
+                let Some(other) = source.fetch(segment, LogReplica::HEADER_BYTES).await else {
+                    continue;
+                };
+                let Some(position) = other.first_position() else {
+                    continue;
+                };
+                if own.has_tag_of(&other) {
+                    first_position = position;
+                } else if own.has_frame_after(end.position) {
+                    // Frames with earlier positions prove nothing, because they are from a misplaced block.
+                    forked.insert(*node);
+                }
+            }
+            for (node, source) in &self.sources {
+                if source.end.segment < segment && source.position >= first_position {
+                    forked.insert(*node);
+                }
+            }
+        }
+        Ok(forked)
     }
 
     /// Returns whether another current copy has lost no acknowledged data after `end`. It may be damaged before `end`.

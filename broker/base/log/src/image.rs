@@ -144,6 +144,17 @@ impl SegmentImage {
         matches!((self.header(), other.header()), (Some(own), Some(other)) if own != other)
     }
 
+    /// Returns the position of the segment's first batch, or `None` if the header is invalid.
+    pub fn first_position(&self) -> Option<u64> {
+        self.header().map(|header| header.first)
+    }
+
+    /// Returns whether the image has a valid frame with a higher position and any tag. Needs no valid header.
+    pub fn has_frame_after(&self, position: u64) -> bool {
+        let frames = find_frames(&self.bytes, None);
+        frames.iter().any(|valid| valid.frame.position > position)
+    }
+
     pub(crate) fn len(&self) -> u64 {
         self.bytes.len() as u64
     }

@@ -177,6 +177,69 @@ async fn uncommitted_batches_of_a_former_owner_do_not_displace_the_last_segment(
     }
 }
 
+/// Adds segment 5 with two batches to a [`filled`] log. Returns a copy in which the first sector of that segment is
+/// lost, with the header and the first batch.
+fn add_segment_and_lose_its_start(intact: &MemoryDisk) -> MemoryDisk {
+    let log = open(intact);
+    for record in [&[14; 3000][..], &[15; 600][..]] {
+        log.append(record, Urgency::Now);
+        log.commit_all().expect("it is written");
+    }
+    let end = log.end();
+    assert_eq!(end.segment, 5);
+    drop(log);
+    let own = intact.copy();
+    LogEnd::expect(&own, end).expect("it is written");
+    change(&own, 5, |file| file[..512].fill(0xff));
+    own
+}
+
+#[tokio::test]
+async fn a_copy_with_a_gap_shows_whether_a_shorter_copy_displaces_the_last_segment() {
+    for is_forked in [false, true] {
+        let intact = filled();
+        let shorter = intact.copy();
+        let own = add_segment_and_lose_its_start(&intact);
+        if is_forked {
+            append(&shorter, 99..100);
+        } else {
+            // Only the shorter copy has the batch that is lost here.
+            change(&own, 4, |file| file.truncate(48 + 3 * 652));
+        }
+        let with_gap = intact.copy();
+        with_gap.remove(&segment_name(4)).expect("the file");
+        extend(&own, [&shorter, &with_gap], true).await;
+        assert!(repair(&own, &with_gap, false).await);
+        assert_eq!(records(&own), records(&intact));
+    }
+}
+
+#[tokio::test]
+async fn a_forked_copy_does_not_overwrite_a_segment_without_a_header() {
+    let intact = filled();
+    let forked = intact.copy();
+    append(&forked, 90..100);
+    let own = add_segment_and_lose_its_start(&intact);
+    let before = own.files();
+    assert!(!repair(&own, &forked, false).await);
+    assert!(own.files() == before);
+    extend(&own, [&forked, &intact], true).await;
+    assert_eq!(records(&own), records(&intact));
+}
+
+#[tokio::test]
+async fn misplaced_batches_in_the_last_segment_do_not_count_as_a_fork() {
+    let intact = filled();
+    let own = add_segment_and_lose_its_start(&intact);
+    let misplaced = own.read(&segment_name(4)).expect("the file");
+    change(&own, 5, |file| {
+        *file = misplaced;
+        file[..512].fill(0xff);
+    });
+    assert!(repair(&own, &intact, false).await);
+    assert_eq!(records(&own), records(&intact));
+}
+
 #[tokio::test]
 async fn the_last_batch_of_an_outdated_copy_is_recognized_by_its_remains() {
     const LAST: usize = 48 + 3 * 652;
