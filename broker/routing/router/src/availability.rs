@@ -1,5 +1,6 @@
 //! Period in which this node serves clients. It ends with a shutdown, or when the cluster may treat the node as failed.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dunlin_time::{Clock, Monotonic};
@@ -13,9 +14,9 @@ pub const NODE_ISOLATED: &str = "this node is disconnected from its cluster";
 pub enum ServiceState {
     /// The node serves its clients.
     Serving,
-    /// The node's lease has expired according to the system clock, but not according to the monotonic clock. Either
-    /// the machine was suspended, or its system clock was adjusted. Connections stay open, but neither read nor write
-    /// until the lease is renewed or expires.
+    /// The system clock is outside the period of the node's lease, but the monotonic clock is not. The machine was
+    /// suspended, or its system clock was adjusted. Connections stay open, but neither read nor write until the lease
+    /// is renewed or expires.
     Paused,
     /// The cluster may treat the node as failed. Connections are closed with [`NODE_ISOLATED`] as the reason.
     Expired,
@@ -32,7 +33,9 @@ pub(crate) struct Availability {
     /// End of the period in which this cluster node may serve clients, in milliseconds of [`Monotonic`].
     serve_until: AtomicU64,
     /// Time of the system clock from which the node pauses, in milliseconds since 1970. `u64::MAX` without a lease.
-    pause_serving_clients_at: AtomicU64,
+    pause_at_ms: AtomicU64,
+    /// Time of the system clock before which the node pauses, in milliseconds since 1970.
+    pause_before_ms: AtomicU64,
 }
 
 impl Availability {
@@ -43,7 +46,8 @@ impl Availability {
             is_moving: AtomicBool::new(false),
             move_changed: Notify::new(),
             serve_until: AtomicU64::new(u64::MAX),
-            pause_serving_clients_at: AtomicU64::new(u64::MAX),
+            pause_at_ms: AtomicU64::new(u64::MAX),
+            pause_before_ms: AtomicU64::new(0),
         }
     }
 
@@ -85,22 +89,23 @@ impl Availability {
         }
     }
 
-    pub fn pause_serving_clients_at(&self, system_ms: u64) {
-        if self.pause_serving_clients_at.load(Ordering::Relaxed) != system_ms {
-            // `Release` ensures that a thread that reads this `pause_serving_clients_at` also sees the `serve_until`
-            // that was stored before.
-            self.pause_serving_clients_at
-                .store(system_ms, Ordering::Release);
+    pub fn pause_outside(&self, system_ms: Range<u64>) {
+        // `Release` ensures that a thread that reads a new bound also sees the `serve_until` that was stored before.
+        if self.pause_before_ms.load(Ordering::Relaxed) != system_ms.start {
+            self.pause_before_ms
+                .store(system_ms.start, Ordering::Release);
+        }
+        if self.pause_at_ms.load(Ordering::Relaxed) != system_ms.end {
+            self.pause_at_ms.store(system_ms.end, Ordering::Release);
         }
     }
 
     pub fn state(&self, now: Monotonic, clock: &Clock) -> ServiceState {
-        let pause_serving_clients_at = self.pause_serving_clients_at.load(Ordering::Acquire);
+        let end = self.pause_at_ms.load(Ordering::Acquire);
+        let start = self.pause_before_ms.load(Ordering::Acquire);
         if now.0 >= self.serve_until.load(Ordering::Relaxed) {
             ServiceState::Expired
-        } else if pause_serving_clients_at != u64::MAX
-            && clock.system_ms() >= pause_serving_clients_at
-        {
+        } else if end != u64::MAX && !(start..end).contains(&clock.system_ms()) {
             ServiceState::Paused
         } else {
             ServiceState::Serving
@@ -122,8 +127,10 @@ mod tests {
         manual.set_system_clock(60_000);
         assert_eq!(state(0), ServiceState::Serving);
         availability.serve_until(Monotonic(10_000));
-        availability.pause_serving_clients_at(70_000);
+        availability.pause_outside(60_000..70_000);
         assert_eq!(state(0), ServiceState::Serving);
+        manual.set_system_clock(59_999);
+        assert_eq!(state(0), ServiceState::Paused);
         manual.set_system_clock(70_000);
         assert_eq!(state(0), ServiceState::Paused);
         assert_eq!(state(10_000), ServiceState::Expired);

@@ -28,7 +28,7 @@ impl PauseDetector {
         let stall_ms = lease.as_millis() as u64 * STALL_THRESHOLD_PERCENT_OF_LEASE / 100;
         let has_stalled = last_ms.is_some_and(|last| now.boot_ms.saturating_sub(last) > stall_ms);
         let remaining = end.until - now.monotonic;
-        let is_past_pause = now.system_ms >= end.pause_at_ms;
+        let is_outside = end.is_outside(now);
         let was_paused = self.is_paused;
         // The system clock passing `pause_at_ms` suggests that the machine was suspended, but also happens just before
         // a lease expires normally. So clients are only paused if the monotonic clock shows more than a margin left.
@@ -37,14 +37,14 @@ impl PauseDetector {
         } else {
             MIN_CLOCK_MARGIN
         };
-        self.is_paused = is_past_pause && remaining > margin;
+        self.is_paused = is_outside && remaining > margin;
         if has_stalled || self.is_paused {
             self.stalled_at = Some(now.monotonic);
         }
-        let has_ended = was_paused && !is_past_pause && !remaining.is_zero();
+        let has_ended = was_paused && !is_outside && !remaining.is_zero();
         if self.is_paused && !was_paused {
             tracing::info!(
-                "the system or boot clock has jumped ahead, so this machine may have been suspended: pausing clients, without disconnecting them, until the cluster leader renews this node's lease (its permission to serve clients)"
+                "the system or boot clock has jumped, so this machine may have been suspended: pausing clients, without disconnecting them, until the cluster leader renews this node's lease (its permission to serve clients)"
             );
         } else if has_ended {
             tracing::info!(

@@ -20,8 +20,11 @@
 //! |---|---|---|
 //! | Monotonic clock or boot clock | The time has passed | disconnects its clients |
 //! | Only the system clock, or that of another node | A suspension, or a clock was adjusted | pauses until the next renewal |
+//!
+//! A system clock that was set back to before the lease would hide a suspension, so the node then pauses too.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use dunlin_meta::{ClusterState, Command, DEFAULT_MEMBER_LEASE_DURATION, Epoch, NodeId};
@@ -57,6 +60,9 @@ pub(crate) struct LeaseEnd {
     /// System clock time at which the lease runs out, in milliseconds since 1970. If it passes before `until`, the
     /// machine may have been suspended, so the node pauses its clients until the lease is renewed.
     pub pause_at_ms: u64,
+    /// System clock time shortly before the start of the lease. A clock that shows an earlier time was set back and can't
+    /// reveal a suspension, so the node pauses its clients until the lease is renewed.
+    pub pause_before_ms: u64,
     /// Time at which this node requested the lease. A majority has confirmed the granting leader since then.
     pub confirmed_at: Monotonic,
 }
@@ -66,8 +72,19 @@ impl LeaseEnd {
     pub const NEVER: LeaseEnd = LeaseEnd {
         until: Monotonic(u64::MAX),
         pause_at_ms: u64::MAX,
+        pause_before_ms: 0,
         confirmed_at: Monotonic(u64::MAX),
     };
+
+    /// Returns the times of the system clock at which the node needn't pause.
+    pub fn system_period_ms(self) -> Range<u64> {
+        self.pause_before_ms..self.pause_at_ms
+    }
+
+    /// Returns whether the system clock is outside the period of the lease.
+    pub fn is_outside(self, now: ClockSample) -> bool {
+        !self.system_period_ms().contains(&now.system_ms)
+    }
 }
 
 /// Lease request: the node, its epoch, and the time of the request on the node's own clock.
@@ -165,7 +182,7 @@ impl Lease {
         let end = self.end_of_last_granted_lease(now);
         self.duration >= MIN_LONG_LEASE
             && now.monotonic + self.duration < end.until + 3 * HEARTBEAT_INTERVAL
-            && now.system_ms < end.pause_at_ms
+            && !end.is_outside(now)
             && !self.is_urgent
             && !self.is_round_urgent
     }
@@ -174,7 +191,7 @@ impl Lease {
     /// sends to the leader to identify the request. Returns `None` if no request is due yet.
     pub fn start_request_if_due(&mut self, now: ClockSample) -> Option<u64> {
         let end = self.end_of_last_granted_lease(now);
-        let is_paused = now.system_ms >= end.pause_at_ms && now.monotonic < end.until;
+        let is_paused = end.is_outside(now) && now.monotonic < end.until;
         // Even urgent requests are at least 1 ms apart, because each is identified by its timestamp in milliseconds.
         let interval = if is_paused || self.is_urgent {
             Duration::from_millis(1)
@@ -254,9 +271,11 @@ impl Lease {
         let suspended = elapsed.saturating_sub(now.monotonic - start.monotonic);
         let missed = self.missed.map_or(Duration::ZERO, |(missed, _)| missed);
         let until_pause = self.duration.saturating_sub(missed).as_millis() as u64;
+        let margin_ms = MIN_CLOCK_MARGIN.as_millis() as u64;
         LeaseEnd {
             until: start.monotonic + self.duration.saturating_sub(suspended),
             pause_at_ms: start.system_ms.saturating_add(until_pause),
+            pause_before_ms: start.system_ms.saturating_sub(margin_ms),
             confirmed_at: start.monotonic,
         }
     }
@@ -345,7 +364,7 @@ mod tests {
         let now = clock.sample();
         match lease.end_of_last_granted_lease(now) {
             end if now.monotonic >= end.until => Expired,
-            end if now.system_ms >= end.pause_at_ms => Paused,
+            end if end.is_outside(now) => Paused,
             _ => Serving,
         }
     }
@@ -441,14 +460,15 @@ mod tests {
 
     #[test]
     fn only_a_request_after_a_clock_jump_ends_the_pause() {
-        for is_own_clock in [true, false] {
+        // The own clock jumps ahead or back, or that of another node jumps ahead.
+        for own_step_ms in [Some(60_000), Some(-60_000), None] {
             let (mut lease, manual, clock) = granted();
             manual.advance(MAX_RENEWAL_INTERVAL);
             let before = lease
                 .start_request_if_due(clock.sample())
                 .expect("a request is due");
-            if is_own_clock {
-                manual.set_system_clock(clock.system_ms() + 60_000);
+            if let Some(step_ms) = own_step_ms {
+                manual.set_system_clock(clock.system_ms().saturating_add_signed(step_ms));
             } else {
                 lease.record_suspected_suspension(MINUTE, clock.now().monotonic);
             }
@@ -466,8 +486,10 @@ mod tests {
     #[test]
     fn setting_the_system_clock_back_does_not_extend_the_lease() {
         let (lease, manual, clock) = granted();
-        manual.set_system_clock(0);
+        manual.set_system_clock(clock.system_ms() - 100);
         assert_eq!(state(&lease, clock), Serving);
+        manual.set_system_clock(0);
+        assert_eq!(state(&lease, clock), Paused);
         manual.advance(DEFAULT_MEMBER_LEASE_DURATION);
         assert_eq!(state(&lease, clock), Expired);
     }

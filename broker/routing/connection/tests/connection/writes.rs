@@ -171,11 +171,11 @@ async fn a_paused_node_holds_back_a_batched_connack() {
             ..ConnectionLimits::default()
         };
         broker.context.limits.store(limits.into());
-        broker.router.pause_serving_clients_at(0);
+        broker.router.pause_outside(0..1);
         let mut client = TcpStream::connect(broker.address).await.unwrap();
         client.write_all(&connect(b'a')).await.unwrap();
         assert_nothing_received(&mut client).await;
-        broker.router.pause_serving_clients_at(u64::MAX);
+        broker.router.pause_outside(0..u64::MAX);
         assert_eq!(read(&mut client, 4).await, [0x20, 2, 0, 0]);
     };
     LocalSet::new().run_until(run).await;

@@ -1,5 +1,7 @@
 //! Whether this node serves clients: shutdown, moves to another process, and loss of the cluster.
 
+use std::ops::Range;
+
 use dunlin_codec::ReasonCode;
 use dunlin_time::Monotonic;
 
@@ -47,10 +49,10 @@ impl Router {
         self.availability.serve_until(until);
     }
 
-    /// Sets the time of the system clock, in milliseconds since 1970, from which this node is
-    /// [paused](ServiceState::Paused). `u64::MAX` means never.
-    pub fn pause_serving_clients_at(&self, system_ms: u64) {
-        self.availability.pause_serving_clients_at(system_ms);
+    /// Sets the period of the system clock, in milliseconds since 1970, outside which this node is
+    /// [paused](ServiceState::Paused). With `0..u64::MAX`, it never pauses.
+    pub fn pause_outside(&self, system_ms: Range<u64>) {
+        self.availability.pause_outside(system_ms);
     }
 
     /// Returns whether this node serves its clients, pauses or closes their connections. In a cluster, this reads the
