@@ -117,6 +117,36 @@ async fn damage_after_the_end_of_a_complete_copy_is_cut_off() {
     assert_eq!(records(&own), records(&follower));
 }
 
+#[tokio::test]
+async fn a_copy_whose_fetch_was_interrupted_does_not_confirm_the_end() {
+    let longer = filled();
+    // A snapshot looks like a replica that only lacks uncommitted batches.
+    let rolled_back = longer.copy();
+    append(&longer, 14..16);
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let store = StoreId::new(1).expect("not 0");
+    let other: Arc<dyn Disk> = Arc::new(longer.clone());
+    // The other node stops after it has described its copy.
+    let source = tokio::select! {
+        source = RemoteCopy::open(near, store, true) => source.expect("a description"),
+        served = serve_copy(far, async |_| Ok(Some(other))) => panic!("{served:?}"),
+    };
+    let mut interrupted = Repair::new(&rolled_back, true);
+    interrupted.sources.insert(NodeId(NonZeroU64::MIN), source);
+    interrupted.fetch_end().await.expect("it is written");
+    let end = LogEnd::examine(&rolled_back).expect("a log");
+    assert_eq!(end.state, EndState::Lost);
+
+    let flipped = longer.copy();
+    change(&flipped, 4, |file| file[48 + 4 * 652] ^= 1);
+    let before = flipped.files();
+    assert!(!repair(&flipped, &rolled_back, true).await);
+    assert!(flipped.files() == before);
+
+    assert!(repair(&rolled_back, &longer, true).await);
+    assert_eq!(records(&rolled_back), records(&longer));
+}
+
 /// Returns a copy with an end mark at `mark`, which is exact unless the machine was rebooted since.
 fn with_mark(content: &MemoryDisk, mark: LogOffset, is_exact: bool) -> FaultyDisk {
     // In the first boot of a `FaultyDisk`, no mark is exact.
