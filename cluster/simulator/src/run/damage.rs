@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use dunlin_log::{
-    Disk, FaultyDisk, FileDamage, is_segment, is_segment_intact, segment_name, segment_numbers,
+    Disk, EndState, FaultyDisk, FileDamage, LogEnd, is_segment, is_segment_intact, segment_name,
+    segment_numbers,
 };
 use dunlin_meta::StoreId;
 
@@ -91,6 +92,7 @@ impl DiskDamage {
         let place = FilePosition::random(&copy_on(cluster, machine, log)?, rng)?;
         if could_damage_only_copy(cluster, (machine, log), &place)
             || could_damage_unreplicated_log_end(cluster, (machine, log), &place)
+            || could_damage_data_being_fetched(cluster, (machine, log), &place)
         {
             return None;
         }
@@ -301,6 +303,30 @@ fn could_damage_unreplicated_log_end(
     is_segment(&place.name) && replicas.all(is_beyond_older_files)
 }
 
+/// Returns whether this damage would hit a file that all other current copies have begun to fetch, and still lack. They
+/// can't rule out that they were rolled back and that its data was acknowledged, so no node may give that data up.
+fn could_damage_data_being_fetched(
+    cluster: &Cluster,
+    (machine, log): (MachineIndex, LogId),
+    place: &FilePosition,
+) -> bool {
+    let mut others = holders(cluster, log);
+    others.retain(|holder| *holder != machine);
+    let is_waiting = |holder: MachineIndex| {
+        copy_on(cluster, holder, log).is_some_and(|disk| awaits_data_of(&disk, &place.name))
+    };
+    log != LogId::Metadata && others.into_iter().all(is_waiting)
+}
+
+/// Returns whether a log ends before its end mark, and a file may have some of the missing data.
+fn awaits_data_of(disk: &FaultyDisk, name: &str) -> bool {
+    let Ok(end) = LogEnd::examine(&disk.snapshot()) else {
+        return false;
+    };
+    let last = segment_name(end.valid.segment);
+    end.state == EndState::Lost && is_segment(name) && name >= last.as_str()
+}
+
 fn damage(
     cluster: &mut Cluster,
     (machine, log): (MachineIndex, LogId),
@@ -403,5 +429,41 @@ impl FilePosition {
             DamageKind::MissingFile => FileDamage::Missing,
             DamageKind::RolledBackDirectory => unreachable!("a rollback has no place"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use dunlin_log::{END_MARK, Log, LogOffset, Options, Urgency};
+
+    use super::*;
+
+    #[test]
+    fn only_the_files_that_an_unfinished_fetch_needs_are_spared() {
+        let disk = FaultyDisk::new(0);
+        let options = Options {
+            segment_bytes: 4096,
+            low_space_bytes: 0,
+            ..Options::default()
+        };
+        let shared = Arc::new(disk.clone());
+        let log = Log::open(shared, options, &mut |_, _| Ok(()), &mut |_| ()).unwrap();
+        log.append(&[1; 600], Urgency::Now);
+        assert_eq!(log.append_attachment(&[2; 5000]), 2);
+        log.append(&[3; 600], Urgency::Now);
+        log.commit_all().unwrap();
+        drop(log);
+        let spared = || [2, 3, 4].map(|segment| awaits_data_of(&disk, &segment_name(segment)));
+        assert_eq!(spared(), [false; 3]);
+
+        let end = LogOffset {
+            segment: 4,
+            offset: 700,
+        };
+        LogEnd::expect(&disk, end).unwrap();
+        assert_eq!(spared(), [false, true, true]);
+        assert!(!awaits_data_of(&disk, END_MARK));
     }
 }
