@@ -10,6 +10,11 @@
 //! committed, unless a header shows a fork. If the local header is lost, the next one identifies the segment, provided
 //! that the same opening has created both: their tags then come from the same seed.
 //!
+//! Segments after the last valid local header are identified by the tag in their remains. An outdated copy doesn't
+//! extend the log if its segment with that number has another tag, or if it reaches that segment's first position in an
+//! earlier one. A header with the same tag gives this position. Otherwise, the remaining frames give an upper bound.
+//! Frames prove nothing if they have the tag of another segment, or don't fit their offset or the log's positions.
+//!
 //! Lost data is never replaced by zeros, because they look like unused space. Read errors may be temporary, so a copy
 //! that is not in use only overwrites a block that it can restore completely. Bytes behind the local mark and the known
 //! end of another current copy need not be restored.
@@ -258,24 +263,28 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Repair<'a, S> {
         let end = LogEnd::examine(disk)?;
         let mut headerless = dunlin_log::segment_numbers(disk)?;
         headerless.retain(|segment| *segment > end.valid.segment);
+        let earlier = SegmentImage::read_until(disk, end.valid.segment, LogReplica::HEADER_BYTES)?;
         let mut forked = BTreeSet::new();
         for segment in headerless {
             let own = SegmentImage::read(disk, segment)?;
-            let mut first_position = u64::MAX;
+            let mut from_header = None;
+            let mut with_other_tag = Vec::new();
             for (node, source) in &mut self.sources {
                 let Some(other) = source.fetch(segment, LogReplica::HEADER_BYTES).await else {
                     continue;
                 };
-                let Some(position) = other.first_position() else {
-                    continue;
-                };
                 if own.has_tag_of(&other) {
-                    first_position = position;
-                } else if own.has_frame_after(end.position) {
-                    // Frames with earlier positions prove nothing, because they are from a misplaced block.
-                    forked.insert(*node);
+                    from_header = other.first_position();
+                } else if other.has_header() {
+                    with_other_tag.push(*node);
                 }
             }
+            let from_frames = || own.max_first_position(&earlier, end.position);
+            let Some(first_position) = from_header.or_else(from_frames) else {
+                // Nothing of the segment is left, so no copy contradicts it.
+                continue;
+            };
+            forked.extend(with_other_tag);
             for (node, source) in &self.sources {
                 if source.end.segment < segment && source.position >= first_position {
                     forked.insert(*node);

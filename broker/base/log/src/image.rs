@@ -149,10 +149,26 @@ impl SegmentImage {
         self.header().map(|header| header.first)
     }
 
-    /// Returns whether the image has a valid frame with a higher position and any tag. Needs no valid header.
-    pub fn has_frame_after(&self, position: u64) -> bool {
+    /// Returns an upper bound for the first position of a segment without a valid header, or `None` if only misplaced
+    /// frames are left. `earlier` has the header of an earlier segment of the log, which reaches the position `reached`.
+    pub fn max_first_position(&self, earlier: &SegmentImage, reached: u64) -> Option<u64> {
+        // A misplaced block may have brought the header of another segment, together with its frames.
+        let header = self.bytes.first_chunk().map(SegmentHeader::decode);
+        let foreign = [header.and_then(Result::ok), earlier.header()];
+        let is_in_place = |valid: &&ValidFrame<'_>| {
+            let has_foreign_tag = foreign.iter().flatten().any(|other| other.tag == valid.tag);
+            // Only the bytes before a frame can have been synced when it was written.
+            !has_foreign_tag && valid.frame.synced <= valid.offset as u64
+        };
+        let bound = |valid: &ValidFrame<'_>| {
+            let next_batch = valid.frame.position + u64::from(valid.frame.records == 0);
+            // Markers are as long as the header, so only a batch leads to any other offset.
+            let follows_batch = !(valid.offset as u64).is_multiple_of(HEADER_BYTES);
+            next_batch.saturating_sub(u64::from(follows_batch))
+        };
         let frames = find_frames(&self.bytes, None);
-        frames.iter().any(|valid| valid.frame.position > position)
+        let bounds = frames.iter().filter(is_in_place).map(bound);
+        bounds.filter(|first| *first > reached).min()
     }
 
     pub(crate) fn len(&self) -> u64 {

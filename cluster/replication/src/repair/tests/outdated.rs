@@ -215,6 +215,24 @@ async fn a_copy_with_a_gap_shows_whether_a_shorter_copy_displaces_the_last_segme
 }
 
 #[tokio::test]
+async fn remaining_batches_show_whether_a_shorter_copy_displaces_the_last_segment() {
+    let position = |disk: &MemoryDisk| LogEnd::examine(disk).expect("a log").position;
+    for is_forked in [false, true] {
+        let intact = filled();
+        let shorter = intact.copy();
+        let committed = position(&shorter);
+        let own = add_segment_and_lose_its_start(&intact);
+        if is_forked {
+            append(&shorter, 99..100);
+        } else {
+            change(&own, 4, |file| file.truncate(48 + 3 * 652));
+        }
+        extend(&own, [&shorter, &shorter], true).await;
+        assert_eq!(position(&own), committed);
+    }
+}
+
+#[tokio::test]
 async fn a_forked_copy_does_not_overwrite_a_segment_without_a_header() {
     let intact = filled();
     let forked = intact.copy();
@@ -238,6 +256,26 @@ async fn misplaced_batches_in_the_last_segment_do_not_count_as_a_fork() {
     });
     assert!(repair(&own, &intact, false).await);
     assert_eq!(records(&own), records(&intact));
+}
+
+#[tokio::test]
+async fn misplaced_batches_with_later_positions_do_not_count_as_a_fork() {
+    let intact = filled();
+    let damaged = add_segment_and_lose_its_start(&intact);
+    // The batches that segment 4 loses are after the end of the log.
+    let mut previous = damaged.read(&segment_name(4)).expect("the file");
+    previous[..512].fill(0xff);
+    change(&damaged, 4, |file| file.truncate(48 + 2 * 652));
+    let longer_log = MemoryDisk::default();
+    append(&longer_log, 1..30);
+    let foreign = longer_log.read(&segment_name(4)).expect("the file");
+
+    for misplaced in [&previous[..], &foreign[..3072], &foreign[512..3072]] {
+        let own = damaged.copy();
+        own.put(&segment_name(5), misplaced.to_vec());
+        extend(&own, [&intact, &intact], true).await;
+        assert_eq!(records(&own), records(&intact));
+    }
 }
 
 #[tokio::test]
