@@ -426,7 +426,7 @@ impl LocalMember {
         );
         let until = if may_serve { end.until } else { Monotonic(0) };
         self.router.serve_until(until);
-        self.router.pause_outside(end.system_period_ms());
+        self.router.pause_outside(end.system_period_ms.into());
         self.lease_confirmed_at
             .store(end.confirmed_at.0, Ordering::Relaxed);
         let now = self.now();

@@ -30,8 +30,8 @@ impl PauseDetector {
         let remaining = end.until - now.monotonic;
         let is_outside = end.is_outside(now);
         let was_paused = self.is_paused;
-        // The system clock passing `pause_at_ms` suggests that the machine was suspended, but also happens just before
-        // a lease expires normally. So clients are only paused if the monotonic clock shows more than a margin left.
+        // A system clock before or after the lease suggests that the machine was suspended. But the clock also passes
+        // the end just before a lease expires normally, so a pause only counts if more than a margin is left.
         let margin = if was_paused {
             Duration::ZERO
         } else {

@@ -24,7 +24,7 @@
 //! A system clock that was set back to before the lease would hide a suspension, so the node then pauses too.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
+use std::range::Range;
 use std::time::Duration;
 
 use dunlin_meta::{ClusterState, Command, DEFAULT_MEMBER_LEASE_DURATION, Epoch, NodeId};
@@ -57,12 +57,9 @@ const MAX_OWN_REQUESTS: usize = 128;
 pub(crate) struct LeaseEnd {
     /// Time at which the node disconnects its clients.
     pub until: Monotonic,
-    /// System clock time at which the lease runs out, in milliseconds since 1970. If it passes before `until`, the
-    /// machine may have been suspended, so the node pauses its clients until the lease is renewed.
-    pub pause_at_ms: u64,
-    /// System clock time shortly before the start of the lease. A clock that shows an earlier time was set back and can't
-    /// reveal a suspension, so the node pauses its clients until the lease is renewed.
-    pub pause_before_ms: u64,
+    /// Period of the lease on the system clock, in milliseconds since 1970, with a margin before its start. If that clock
+    /// leaves it before `until`, the machine may have been suspended, so the node pauses its clients until a renewal.
+    pub system_period_ms: Range<u64>,
     /// Time at which this node requested the lease. A majority has confirmed the granting leader since then.
     pub confirmed_at: Monotonic,
 }
@@ -71,19 +68,16 @@ impl LeaseEnd {
     /// End of a lease that does not expire.
     pub const NEVER: LeaseEnd = LeaseEnd {
         until: Monotonic(u64::MAX),
-        pause_at_ms: u64::MAX,
-        pause_before_ms: 0,
+        system_period_ms: Range {
+            start: 0,
+            end: u64::MAX,
+        },
         confirmed_at: Monotonic(u64::MAX),
     };
 
-    /// Returns the times of the system clock at which the node needn't pause.
-    pub fn system_period_ms(self) -> Range<u64> {
-        self.pause_before_ms..self.pause_at_ms
-    }
-
     /// Returns whether the system clock is outside the period of the lease.
     pub fn is_outside(self, now: ClockSample) -> bool {
-        !self.system_period_ms().contains(&now.system_ms)
+        !self.system_period_ms.contains(&now.system_ms)
     }
 }
 
@@ -274,8 +268,10 @@ impl Lease {
         let margin_ms = MIN_CLOCK_MARGIN.as_millis() as u64;
         LeaseEnd {
             until: start.monotonic + self.duration.saturating_sub(suspended),
-            pause_at_ms: start.system_ms.saturating_add(until_pause),
-            pause_before_ms: start.system_ms.saturating_sub(margin_ms),
+            system_period_ms: Range {
+                start: start.system_ms.saturating_sub(margin_ms),
+                end: start.system_ms.saturating_add(until_pause),
+            },
             confirmed_at: start.monotonic,
         }
     }
