@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use dunlin_log::{
-    Disk, EndState, FaultyDisk, FileDamage, LogEnd, is_segment, is_segment_intact, segment_name,
-    segment_numbers,
+    Disk, EndState, FaultyDisk, FileDamage, LogEnd, LogOffset, is_segment, is_segment_intact,
+    segment_name, segment_numbers,
 };
 use dunlin_meta::StoreId;
 
@@ -156,11 +156,11 @@ impl DiskDamage {
         logs: &[LogId],
     ) -> Option<()> {
         let node = &cluster.nodes[machine];
-        if node.is_started()
-            || !logs
-                .iter()
-                .all(|log| has_other_copy(cluster, self.voters, machine, *log))
-        {
+        let is_replaceable = |log: &LogId| {
+            has_other_copy(cluster, self.voters, machine, *log)
+                && first_segment_being_fetched(cluster, (machine, *log)).is_none()
+        };
+        if node.is_started() || !logs.iter().all(is_replaceable) {
             return None;
         }
         let backup = self.backups.remove(&machine)?;
@@ -310,21 +310,43 @@ fn could_damage_data_being_fetched(
     (machine, log): (MachineIndex, LogId),
     place: &FilePosition,
 ) -> bool {
-    let mut others = holders(cluster, log);
-    others.retain(|holder| *holder != machine);
-    let is_waiting = |holder: MachineIndex| {
-        copy_on(cluster, holder, log).is_some_and(|disk| awaits_data_of(&disk, &place.name))
-    };
-    log != LogId::Metadata && others.into_iter().all(is_waiting)
+    // Files after their end marks count too, because the next attempt fetches them with their damage.
+    let first = first_segment_being_fetched(cluster, (machine, log));
+    is_segment(&place.name) && first.is_some_and(|first| place.name >= segment_name(first))
 }
 
-/// Returns whether a log ends before its end mark, and a file may have some of the missing data.
-fn awaits_data_of(disk: &FaultyDisk, name: &str) -> bool {
-    let Ok(end) = LogEnd::examine(&disk.snapshot()) else {
-        return false;
+/// Returns the first segment with data that all other current copies are waiting for, if they may need the copy on this
+/// machine to get it.
+fn first_segment_being_fetched(
+    cluster: &Cluster,
+    (machine, log): (MachineIndex, LogId),
+) -> Option<u64> {
+    if log == LogId::Metadata {
+        return None;
+    }
+    let end_on = |holder: MachineIndex| {
+        let disk = copy_on(cluster, holder, log)?;
+        LogEnd::examine(&disk.snapshot()).ok()
     };
-    let last = segment_name(end.valid.segment);
-    end.state == EndState::Lost && is_segment(name) && name >= last.as_str()
+    let mut others = holders(cluster, log);
+    let outdated_end = if others.contains(&machine) {
+        None
+    } else {
+        end_on(machine).map(|end| end.valid)
+    };
+    others.retain(|holder| *holder != machine);
+    let ends: Option<Vec<LogEnd>> = others.into_iter().map(end_on).collect();
+    first_awaited_segment(&ends?, outdated_end)
+}
+
+/// Returns the first segment that none of these copies has completely, if all of them end before their end marks.
+/// `outdated_end` is the end of the copy that would supply the data, unless that copy is current.
+fn first_awaited_segment(ends: &[LogEnd], outdated_end: Option<LogOffset>) -> Option<u64> {
+    let are_waiting = ends.iter().all(|end| end.state == EndState::Lost);
+    // The source of a fetch may have become outdated since.
+    let is_needed = outdated_end.is_none_or(|source| ends.iter().any(|end| end.valid < source));
+    let first = ends.iter().map(|end| end.valid.segment).max()?;
+    (are_waiting && is_needed).then_some(first)
 }
 
 fn damage(
@@ -436,7 +458,7 @@ impl FilePosition {
 mod tests {
     use std::sync::Arc;
 
-    use dunlin_log::{END_MARK, Log, LogOffset, Options, Urgency};
+    use dunlin_log::{Log, Options, Urgency};
 
     use super::*;
 
@@ -455,15 +477,19 @@ mod tests {
         log.append(&[3; 600], Urgency::Now);
         log.commit_all().unwrap();
         drop(log);
-        let spared = || [2, 3, 4].map(|segment| awaits_data_of(&disk, &segment_name(segment)));
-        assert_eq!(spared(), [false; 3]);
+        let complete = LogEnd::examine(&disk).unwrap();
+        assert_eq!(first_awaited_segment(&[complete], None), None);
 
         let end = LogOffset {
             segment: 4,
             offset: 700,
         };
         LogEnd::expect(&disk, end).unwrap();
-        assert_eq!(spared(), [false, true, true]);
-        assert!(!awaits_data_of(&disk, END_MARK));
+        let waiting = LogEnd::examine(&disk).unwrap();
+        assert_eq!(first_awaited_segment(&[waiting], None), Some(3));
+        assert_eq!(first_awaited_segment(&[waiting, complete], None), None);
+        // An outdated copy is only spared if it has some of the missing data.
+        assert_eq!(first_awaited_segment(&[waiting], Some(end)), Some(3));
+        assert_eq!(first_awaited_segment(&[waiting], Some(waiting.valid)), None);
     }
 }
