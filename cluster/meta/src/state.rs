@@ -270,6 +270,11 @@ impl ClusterState {
         Some(&self.access.document).filter(|document| document.version > 0)
     }
 
+    /// Returns whether a change of the catalog still lacks its last part.
+    pub fn has_staged_edit(&self) -> bool {
+        self.access.staged.is_some()
+    }
+
     /// Returns a hash of the topic filters that all session stores subscribe to. Nodes that have applied the log up to
     /// the same index must have the same hash. A difference points to a bug or to faulty memory.
     pub fn routes_hash(&self) -> u64 {

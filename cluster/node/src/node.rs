@@ -64,6 +64,7 @@ pub struct Node {
     /// Start of this node's lease, in milliseconds of [`Monotonic`].
     lease_confirmed_at: Arc<AtomicU64>,
     access: watch::Receiver<Versioned>,
+    has_staged_edit: Arc<AtomicBool>,
     credentials: Arc<NodeCredentials>,
     routing: Arc<RoutingTable>,
     interests: Arc<InterestTable>,

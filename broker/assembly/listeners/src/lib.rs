@@ -174,12 +174,7 @@ impl Listeners {
             policies: self.connection_policies(),
             ..SessionTerms::default()
         };
-        if changed.only_adds_users() {
-            self.review
-                .apply_added_users(terms, changed.new_passwords());
-        } else {
-            self.review.apply_to_all_sessions(terms);
-        }
+        self.review.apply_change(terms, changed);
         if changed.contains(Kind::Rule) {
             self.hide_retained_of_unauthorized_publishers();
         }

@@ -27,6 +27,11 @@ pub trait SharedLog: Send + Sync {
     /// Returns whether the cluster has this cluster version or a later one, so that all nodes can read its entries.
     fn has_cluster_version(&self, version: u16) -> bool;
 
+    /// Returns whether a node has sent some parts of a large change, which any other change would discard.
+    fn has_unfinished_edit(&self) -> bool {
+        false
+    }
+
     /// Checks that the cluster could store a change now.
     ///
     /// # Errors

@@ -143,6 +143,13 @@ pub enum Denial {
     /// password, so that it doesn't learn which users exist (reason code 0x86).
     #[error("bad user name or password")]
     Unverified,
+    /// The client has the earlier password of a managed user, whose overlap has ended. It gets the same answer as for a
+    /// wrong password, but is not guessing (reason code 0x86).
+    #[error("bad user name or password")]
+    EndedPassword,
+    /// The client has the right password of a managed user that has expired (reason code 0x87).
+    #[error("the user has expired")]
+    UserExpired,
     /// A token has failed its verification. The text names the cause for operators, and an
     /// [`AccessPolicy`](crate::AccessPolicy) refuses the client with [`Denial::BadCredentials`].
     #[error("{0}")]

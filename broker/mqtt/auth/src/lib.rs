@@ -55,6 +55,7 @@ mod recheck;
 mod request;
 mod rules;
 mod tenancy;
+mod user_attributes;
 
 pub use access::authentication::{AuthExchange, AuthOutcome};
 pub use access::granted_rules::MountError;
@@ -76,9 +77,10 @@ pub use invisible::{describe_invisible, find_invisible, is_invisible};
 pub use login::{Login, LoginStatus, PasswordVersion, UserGeneration};
 pub use managed::ManagedAccess;
 pub use password::{
-    EmqxScheme, GeneratedPassword, HashError, HashFunction, HashingBacklog, HashingPool,
-    InvalidHash, PasswordAuthenticator, PasswordFile, PasswordFileChange, PasswordHash,
-    SaltPosition, UserList, delete_user, generate_password, hash_password, set_password,
+    EmqxScheme, FirstLogins, GeneratedPassword, HashError, HashFunction, HashingBacklog,
+    HashingPool, InvalidHash, OldPassword, PasswordAuthenticator, PasswordFile, PasswordFileChange,
+    PasswordHash, SaltPosition, UserList, delete_user, generate_password, hash_password,
+    set_password,
 };
 pub use principal::{Principal, PrincipalDetails, SUPERUSER_ATTRIBUTE};
 pub use recheck::{InvalidRecheckInterval, Recheck};
@@ -87,3 +89,4 @@ pub use request::{
 };
 pub use rules::{GrantedRules, InvalidFilter, Permission, RELATIVE_RULES_ATTRIBUTE, RuleAccess};
 pub use tenancy::{RecordedTenants, TENANT_ATTRIBUTE, Tenancy, TenantError};
+pub use user_attributes::UserAttributes;

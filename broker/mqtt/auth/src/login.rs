@@ -31,8 +31,8 @@ pub enum Login {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UserGeneration(u32);
 
-/// Checksum of a user's password hash, by which a connection notices a new password. It is neither stored nor sent to
-/// other nodes.
+/// Checksum of a user's password hash, by which a connection notices a new password. It is not stored, and only that of a
+/// managed user is sent to other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PasswordVersion(pub NonZeroU32);
 
@@ -70,6 +70,14 @@ impl UserGeneration {
 }
 
 impl PasswordVersion {
+    /// Returns the version of a managed user's password hash. It is the same on all nodes and in all releases (FNV-1a).
+    pub fn of_hash(text: &str) -> Self {
+        let step = |sum: u32, byte: u8| (sum ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        let checksum = text.bytes().fold(0x811c_9dc5, step);
+        Self(NonZeroU32::new(checksum).unwrap_or(NonZeroU32::MIN))
+    }
+
+    /// Returns the version of a password in a file, which is only comparable within one process.
     pub(crate) fn of(password_hash: impl Hash) -> Self {
         let checksum = FixedState::default().hash_one(password_hash) as u32;
         Self(NonZeroU32::new(checksum).unwrap_or(NonZeroU32::MIN))
@@ -123,6 +131,11 @@ impl Login {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_version_of_a_managed_password_is_fixed() {
+        assert_eq!(PasswordVersion::of_hash("foobar").0.get(), 0xbf9c_f968);
+    }
 
     #[test]
     fn logins_have_a_fixed_encoding() {

@@ -7,7 +7,7 @@ use foldhash::quality::RandomState;
 use crate::acl::{RuleTable, RuleTableBuilder};
 use crate::password::{Hashing, ManagedUsers, Passwords};
 use crate::{
-    AclFile, AclRule, HashError, HashingPool, InvalidFilter, PasswordAuthenticator,
+    AclFile, AclRule, FirstLogins, HashError, HashingPool, InvalidFilter, PasswordAuthenticator,
     RecordedTenants, RuleClients, UserList,
 };
 
@@ -20,6 +20,8 @@ pub struct ManagedAccess {
     pub(crate) users: Option<Arc<PasswordAuthenticator<ManagedUsers>>>,
     /// What the users of all revisions have in common. `None` in the default value, which never gets users.
     logins: Option<(Hashing, RandomState)>,
+    /// Shared by all revisions.
+    first_logins: Arc<FirstLogins>,
     rules: Arc<RuleTable>,
     pub(crate) tenants: Arc<RecordedTenants>,
 }
@@ -52,7 +54,11 @@ impl ManagedAccess {
     #[must_use]
     pub fn with_users(mut self, list: Arc<dyn UserList>) -> Self {
         let (hashing, hasher) = self.logins.clone().expect("`new` has set the pool");
-        let users = ManagedUsers { list, hasher };
+        let users = ManagedUsers {
+            list,
+            hasher,
+            first_logins: self.first_logins.clone(),
+        };
         self.users = Some(Arc::new(PasswordAuthenticator::with_hashing(
             users, &hashing,
         )));
@@ -94,6 +100,11 @@ impl ManagedAccess {
     pub fn with_tenants(mut self, tenants: RecordedTenants) -> Self {
         self.tenants = Arc::new(tenants);
         self
+    }
+
+    /// Returns the first logins with new passwords, which the policies of all revisions report.
+    pub fn first_logins(&self) -> &Arc<FirstLogins> {
+        &self.first_logins
     }
 
     /// Returns whether there is any managed user.

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) const HEAD: &str = "head";
 pub(crate) const USER: &str = "user/";
 pub(crate) const GENERATION: &str = "generation/";
+pub(crate) const PROFILE: &str = "profile/";
+pub(crate) const OLD_PASSWORD: &str = "old-password/";
+pub(crate) const UNUSED_PASSWORD: &str = "unused-password/";
 pub(crate) const RULE: &str = "rule/";
 pub(crate) const QUEUE: &str = "queue/";
 pub(crate) const STREAM: &str = "stream/";
@@ -21,6 +24,12 @@ pub(crate) const SIGN_IN: &str = "sign-in/";
 pub(crate) const BAN: &str = "ban/";
 pub(crate) const BAN_REMOVALS: &str = "ban-removals";
 pub(crate) const BRIDGE_ID: &str = "bridge-id/";
+
+/// Prefixes of the entries that each user can have, sorted.
+pub(crate) const USER_PREFIXES: [&str; 5] =
+    [GENERATION, OLD_PASSWORD, PROFILE, UNUSED_PASSWORD, USER];
+/// Those of [`USER_PREFIXES`] that the module `profiles` describes.
+pub(crate) const PROFILE_PREFIXES: [&str; 3] = [OLD_PASSWORD, PROFILE, UNUSED_PASSWORD];
 
 /// Size of the pieces into which a large record is split, because an entry of the metadata log holds 4,096 bytes.
 const PIECE_BYTES: usize = 4_000;
@@ -43,7 +52,8 @@ pub struct Head {
     pub requires_logins: bool,
     /// ID of the latest rule. IDs are not reused.
     pub last_rule: u32,
-    /// Latest version that changed more than bans, sign-ins and bridge IDs. `None` if that is the current version.
+    /// Latest version that changed more than bans, sign-ins, bridge IDs and the progress of rotations. `None` if that is the
+    /// current version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access_version: Option<u64>,
 }
@@ -53,6 +63,10 @@ pub struct Head {
 pub enum Kind {
     Head,
     User,
+    /// Attributes and dates of a user.
+    Profile,
+    /// Old password of a user, or the mark that its new one is unused. Nodes remove both by themselves.
+    Rotation,
     Rule,
     /// Queue or stream.
     Feed,
@@ -66,18 +80,18 @@ pub enum Kind {
     Unknown,
 }
 
-/// Maximum number of users with a new password that [`Kinds`] lists. A larger change counts as one of all users.
-const MAX_NEW_PASSWORDS: usize = 10_000;
+/// Maximum number of users with ended logins that [`Kinds`] lists. A larger change counts as one of all users.
+const MAX_ENDED_LOGINS: usize = 10_000;
 
 /// Kinds of the records in which two catalogs differ.
 #[derive(Clone, Debug, Default)]
 pub struct Kinds {
     kinds: BTreeSet<Kind>,
     /// Whether both catalogs require logins, the newer one has each user of the older one, with its generation, and
-    /// `new_passwords` is complete.
+    /// `ended_logins` is complete.
     keeps_users: bool,
-    /// Up to [`MAX_NEW_PASSWORDS`] users whose password hash differs.
-    new_passwords: BTreeSet<String>,
+    /// Up to [`MAX_ENDED_LOGINS`] users that have expired or lost a password. Only the store fills it.
+    ended_logins: BTreeSet<String>,
 }
 
 impl Kind {
@@ -85,6 +99,8 @@ impl Kind {
         match key.split_inclusive('/').next().unwrap_or_default() {
             HEAD => Kind::Head,
             USER | GENERATION => Kind::User,
+            PROFILE => Kind::Profile,
+            OLD_PASSWORD | UNUSED_PASSWORD => Kind::Rotation,
             RULE => Kind::Rule,
             QUEUE | STREAM => Kind::Feed,
             DELETED => Kind::Deletion,
@@ -99,7 +115,17 @@ impl Kind {
 
     /// Whether such records change without a new [`Catalog::access_version`].
     pub(crate) fn keeps_access(self) -> bool {
+        self == Kind::Rotation || self.is_apart_from_users()
+    }
+
+    /// Whether such records are independent of the users, rules, queues and settings.
+    pub(crate) fn is_apart_from_users(self) -> bool {
         matches!(self, Kind::Ban | Kind::SignIn | Kind::BridgeId)
+    }
+
+    /// Whether each user can have such a record.
+    pub(crate) fn is_of_user(self) -> bool {
+        matches!(self, Kind::User | Kind::Profile | Kind::Rotation)
     }
 }
 
@@ -119,18 +145,40 @@ impl Kinds {
         !self.has_access() && self.kinds.iter().any(|kind| kind.keeps_access())
     }
 
-    /// Returns whether further users or new passwords are the only change of access. The first user doesn't count,
-    /// because it ends the access of unverified clients.
+    /// Returns whether further users, or the passwords and profiles of existing ones, are the only change of access. The
+    /// first user doesn't count, because it ends the access of unverified clients.
     pub fn only_adds_users(&self) -> bool {
         let is_harmless =
-            |kind: &Kind| matches!(kind, Kind::Head | Kind::User) || kind.keeps_access();
-        self.keeps_users && self.contains(Kind::User) && self.kinds.iter().all(is_harmless)
+            |kind: &Kind| *kind == Kind::Head || kind.is_of_user() || kind.keeps_access();
+        let has_users = self.has_access() || !self.ended_logins.is_empty();
+        self.keeps_users && has_users && self.kinds.iter().all(is_harmless)
     }
 
-    /// Returns the existing users that have got another password. Complete if the change
+    /// Returns the users that have expired or lost a password. Complete if the change
     /// [only adds users](Self::only_adds_users).
-    pub fn new_passwords(&self) -> &BTreeSet<String> {
-        &self.new_passwords
+    pub fn ended_logins(&self) -> &BTreeSet<String> {
+        &self.ended_logins
+    }
+
+    /// Returns whether decisions about topics stay valid, because at most profiles have changed.
+    pub(crate) fn keeps_decisions(&self) -> bool {
+        let mut kinds = self.kinds.iter();
+        kinds.all(|kind| matches!(kind, Kind::Head | Kind::Profile) || kind.keeps_access())
+    }
+
+    pub(crate) fn add_ended_logins<'a>(&mut self, users: impl Iterator<Item = &'a str>) {
+        for user in users {
+            if self.ended_logins.len() == MAX_ENDED_LOGINS {
+                self.keeps_users = false;
+                return;
+            }
+            self.ended_logins.insert(user.to_owned());
+        }
+    }
+
+    /// Returns whether records of users differ, and the change doesn't count as one of all users.
+    pub(crate) fn changes_some_users(&self) -> bool {
+        self.keeps_users && self.kinds.iter().any(|kind| kind.is_of_user())
     }
 }
 
@@ -179,26 +227,22 @@ impl Catalog {
             kinds.insert(Kind::User);
             keeps_users = false;
         }
-        let mut new_passwords = BTreeSet::new();
         let existed = |name: &str| older.entries.get(&format!("{USER}{name}")).is_some();
         for (key, value) in self.entries.changes_since(&older.entries) {
             kinds.insert(Kind::of(key));
+            // Only operators set the end of an overlap.
+            if key.starts_with(OLD_PASSWORD) && !value.is_empty() {
+                kinds.insert(Kind::Profile);
+            }
             let is_deleted = key.starts_with(USER) && value.is_empty();
             if keeps_users && (is_deleted || key.strip_prefix(GENERATION).is_some_and(existed)) {
                 keeps_users = false;
-            }
-            if keeps_users
-                && let Some(name) = key.strip_prefix(USER)
-                && existed(name)
-            {
-                new_passwords.insert(name.to_owned());
-                keeps_users = new_passwords.len() < MAX_NEW_PASSWORDS;
             }
         }
         Kinds {
             kinds,
             keeps_users,
-            new_passwords,
+            ended_logins: BTreeSet::new(),
         }
     }
 

@@ -12,9 +12,12 @@ use dunlin_config::parse_feed;
 use serde::de::DeserializeOwned;
 
 use crate::bans::{Removals, StoredBan};
-use crate::catalog::{BAN_REMOVALS, Catalog, Head, Kind, RULE, USER, prefix_of_pieces};
+use crate::catalog::{
+    BAN_REMOVALS, Catalog, Head, Kind, OLD_PASSWORD, RULE, USER, prefix_of_pieces,
+};
 use crate::error::InvalidRecord;
 use crate::feeds;
+use crate::profiles::{Profile, parse_old_password};
 use crate::rules::parse_rule;
 use crate::settings::Revision;
 use crate::sign_ins::SignIn;
@@ -36,6 +39,7 @@ impl Catalog {
 
     fn check(&self, key: &str, value: &str) -> Result<(), InvalidRecord> {
         let unknown = || InvalidRecord::Unknown(key.into());
+        let malformed = || InvalidRecord::Malformed(key.into());
         match Kind::of(key) {
             Kind::User => match key.strip_prefix(USER) {
                 Some(name) => {
@@ -44,6 +48,12 @@ impl Catalog {
                 }
                 None => parse::<u64>(key, value).map(drop),
             },
+            Kind::Profile => Profile::parse(value).map(|_| ()).ok_or_else(malformed),
+            // An invalid old hash lets nobody in, and must not stand in the way of a new password.
+            Kind::Rotation if key.starts_with(OLD_PASSWORD) => {
+                parse_old_password(value).map(|_| ()).ok_or_else(malformed)
+            }
+            Kind::Rotation => Ok(()),
             Kind::Rule => {
                 let id = key[RULE.len()..].parse().ok().ok_or_else(unknown)?;
                 let parsed = parse_rule(&parse(key, value)?).map(drop);

@@ -5,27 +5,39 @@ use std::sync::Arc;
 use dunlin_auth::{
     AclRule, HashError, HashingPool, ManagedAccess, RecordedTenants, RuleAccess, RuleClients,
 };
+use dunlin_time::Clock;
 
 use crate::catalog::{Catalog, Kind, Kinds, RULE};
 use crate::rules::{DEFAULT_DENY_TOPIC, RuleRecord, parse_rule};
 use crate::tenants::TenantRecord;
+use crate::users::UsersAt;
 
 impl Catalog {
-    /// Returns the users, rules and tenants for access policies. Logins compute their hashes in `pool`.
+    /// Returns the users, rules and tenants for access policies, as of now. Logins compute their hashes in `pool`.
     ///
     /// # Errors
     /// The operating system provides no random bytes.
     pub fn compile(&self, pool: &Arc<HashingPool>) -> Result<ManagedAccess, HashError> {
         let kinds = self.kinds_changed_since(&Catalog::default());
-        Ok(self.recompile(&ManagedAccess::new(pool.clone())?, &kinds))
+        let empty = ManagedAccess::new(pool.clone())?;
+        Ok(self.recompile(&empty, &kinds, Clock::start().system_ms()))
     }
 
-    /// Returns the successor of `earlier`, which was compiled from a catalog that differs in `changed`.
-    pub(crate) fn recompile(&self, earlier: &ManagedAccess, changed: &Kinds) -> ManagedAccess {
+    /// Returns the successor of `earlier` for this date. `earlier` was compiled from a catalog that differs in `changed`.
+    pub(crate) fn recompile(
+        &self,
+        earlier: &ManagedAccess,
+        changed: &Kinds,
+        date_ms: u64,
+    ) -> ManagedAccess {
         let requires_logins = self.head().requires_logins || self.user_count() > 0;
-        let mut managed = earlier.next_revision().without_users();
+        let mut managed = earlier.clone().without_users();
+        if !changed.keeps_decisions() {
+            managed = managed.next_revision();
+        }
         if requires_logins {
-            managed = managed.with_users(Arc::new(self.clone()));
+            let catalog = self.clone();
+            managed = managed.with_users(Arc::new(UsersAt { catalog, date_ms }));
         }
         if changed.contains(Kind::Rule) {
             let rules = self.usable_rules();

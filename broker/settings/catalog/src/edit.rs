@@ -1,6 +1,7 @@
 //! Changes of managed users, rules, queues and streams, and their validation.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use dunlin_api::feeds::Patch;
 pub use dunlin_api::user_transfer::{MAX_USERS, MAX_USERS_PER_IMPORT};
@@ -11,8 +12,10 @@ use dunlin_topic::tenant;
 
 use crate::catalog::{Catalog, to_json};
 use crate::feeds::{FeedSettings, is_same_feed};
+use crate::profiles::ProfileChange;
 use crate::rules::{DEFAULT_DENY_TOPIC, RuleRecord, parse_rule};
 use crate::superusers::Superusers;
+use crate::user_changes::{UserChange, UserChanges};
 
 pub const MAX_PASSWORD_BYTES: usize = 1_024;
 pub const MAX_HASH_BYTES: usize = 512;
@@ -29,18 +32,40 @@ const MAX_TOPIC_BYTES: usize = 1_024;
 /// Maximum size of the settings of a queue or stream. They are stored as written, and numbers can be padded.
 const MAX_FEED_BYTES: usize = 128 << 10;
 
-/// Change that an operator requests.
+/// Change that an operator requests. `now_ms` is its date by the system clock, in milliseconds since 1970.
+///
+/// Until [all nodes can read profiles](crate::CatalogStore::supports_profiles), the store leaves out the dates of users,
+/// and refuses attributes, expiries and overlaps with [`CommitError::Unavailable`](crate::CommitError::Unavailable).
 pub enum Edit {
     CreateUser {
         name: String,
         hash: String,
+        profile: ProfileChange,
+        now_ms: u64,
     },
     SetPassword {
         name: String,
         hash: String,
+        /// Time for which the password that is in use keeps working. `None` and zero end all earlier passwords.
+        ///
+        /// Call [`record_first_logins`](crate::CatalogStore::record_first_logins) before a change with an overlap.
+        keep_old: Option<Duration>,
+        now_ms: u64,
+    },
+    ChangeUser {
+        name: String,
+        profile: ProfileChange,
+        /// Whether the old password stops working, if the user has one.
+        ends_overlap: bool,
+        now_ms: u64,
     },
     DeleteUser {
         name: String,
+        rules: RuleRemoval,
+    },
+    /// Deletes those of the users that exist.
+    DeleteUsers {
+        names: BTreeSet<String>,
         rules: RuleRemoval,
     },
     DeleteTenant {
@@ -52,9 +77,14 @@ pub enum Edit {
     ImportUsers {
         /// Password hashes by user name.
         users: BTreeMap<String, String>,
-        /// Whether existing users may get another hash.
+        /// Changes of the profiles of some of these users.
+        profiles: BTreeMap<String, ProfileChange>,
+        /// Whether existing users may get another hash or profile. Users that have both already stay as they are.
         may_replace: bool,
+        /// As in [`Edit::SetPassword`], for each user that gets another hash.
+        keep_old: Option<Duration>,
         superusers: Superusers,
+        now_ms: u64,
     },
     CreateRule(RuleRecord),
     DeleteRule(u32),
@@ -136,18 +166,59 @@ impl Edit {
     /// The change is invalid, or not possible in this catalog.
     pub fn apply_to(&self, next: &mut Catalog) -> Result<(), EditError> {
         match self {
-            Edit::SetPassword { name, .. } | Edit::DeleteUser { name, .. }
+            Edit::SetPassword { name, .. }
+            | Edit::ChangeUser { name, .. }
+            | Edit::DeleteUser { name, .. }
                 if !next.has_user(name) =>
             {
                 return Err(EditError::NotFound(format!(
                     "no managed user is named {name:?}"
                 )));
             }
-            Edit::CreateUser { name, hash } => {
+            Edit::CreateUser {
+                name,
+                hash,
+                profile,
+                now_ms,
+            } => {
                 check_new_user(next, name)?;
-                add_users(next, &[(name, hash)])?;
+                let change = UserChange {
+                    hash: Some(hash),
+                    profile: Some(profile),
+                    ..UserChange::of(name)
+                };
+                change_users(next, &[change], *now_ms)?;
             }
-            Edit::SetPassword { name, hash } => next.set_users(&[(name, hash)]),
+            Edit::SetPassword {
+                name,
+                hash,
+                keep_old,
+                now_ms,
+            } => {
+                let change = UserChange {
+                    hash: Some(hash),
+                    keep_old: *keep_old,
+                    ..UserChange::of(name)
+                };
+                change_users(next, &[change], *now_ms)?;
+            }
+            Edit::ChangeUser {
+                name,
+                profile,
+                ends_overlap,
+                now_ms,
+            } => {
+                let change = UserChange {
+                    profile: Some(profile),
+                    ends_overlap: *ends_overlap,
+                    ..UserChange::of(name)
+                };
+                change_users(next, &[change], *now_ms)?;
+            }
+            Edit::DeleteUsers { names, rules } => {
+                next.remove_users(names);
+                rules.apply(next)?;
+            }
             Edit::DeleteUser { name, rules } => {
                 next.remove_users(&[name.clone()].into());
                 rules.apply(next)?;
@@ -162,19 +233,23 @@ impl Edit {
             }
             Edit::ImportUsers {
                 users,
+                profiles,
                 may_replace,
+                keep_old,
                 superusers,
+                now_ms,
             } => {
-                let mut changed = Vec::new();
+                let mut changes = Vec::new();
                 for (name, hash) in users {
-                    match next.password_hash(name) {
-                        Some(stored) if stored == hash => continue,
-                        Some(_) if *may_replace => {}
-                        _ => check_new_user(next, name)?,
-                    }
-                    changed.push((name.as_str(), hash.as_str()));
+                    let change = UserChange {
+                        hash: Some(hash),
+                        keep_old: *keep_old,
+                        profile: profiles.get(name),
+                        ..UserChange::of(name)
+                    };
+                    changes.extend(imported_change(next, change, *may_replace)?);
                 }
-                add_users(next, &changed)?;
+                change_users(next, &changes, *now_ms)?;
                 let rules = superusers.missing_rules(next);
                 create_rules(next, &rules)?;
             }
@@ -273,9 +348,41 @@ fn check_new_user(catalog: &Catalog, name: &str) -> Result<(), EditError> {
     Ok(())
 }
 
-fn add_users(next: &mut Catalog, users: &[(&str, &str)]) -> Result<(), EditError> {
+/// Returns the part of an imported user that `base` lacks, if there is any.
+fn imported_change<'a>(
+    base: &Catalog,
+    mut change: UserChange<'a>,
+    may_replace: bool,
+) -> Result<Option<UserChange<'a>>, EditError> {
+    let name = change.name;
+    let stored = base.password_hash(name);
+    // A repeated import neither ends nor extends an overlap.
+    if stored == change.hash {
+        change.hash = None;
+        let is_kept = |profile: &ProfileChange| profile.keeps(&base.profile(name));
+        if change.profile.is_none_or(is_kept) {
+            return Ok(None);
+        }
+    }
+    if stored.is_none() || !may_replace {
+        check_new_user(base, name)?;
+    }
+    Ok(Some(change))
+}
+
+fn change_users(
+    next: &mut Catalog,
+    changes: &[UserChange<'_>],
+    now_ms: u64,
+) -> Result<(), EditError> {
+    let mut prepared = UserChanges::default();
+    for change in changes {
+        prepared.add(next, change, now_ms).map_err(|problem| {
+            EditError::Invalid(format!("attributes of user {:?}: {problem}", change.name))
+        })?;
+    }
     let before = next.user_count();
-    next.set_users(users);
+    prepared.apply_to(next);
     if next.user_count() > MAX_USERS.max(before) {
         return Err(EditError::Conflict(format!(
             "limit of {MAX_USERS} managed users reached: delete some, or use a plugin for logins"
@@ -488,8 +595,13 @@ mod tests {
         let mut catalog = Catalog::default();
         let users = (0..MAX_USERS).map(|number| (format!("user/{number:07}"), "HASH"));
         catalog.entries.extend(users);
-        let (name, hash) = ("ada".into(), "HASH".into());
-        expect_conflict(Edit::CreateUser { name, hash }, &catalog, "2000000 managed");
+        let ada = Edit::CreateUser {
+            name: "ada".into(),
+            hash: "HASH".into(),
+            profile: ProfileChange::default(),
+            now_ms: 1,
+        };
+        expect_conflict(ada, &catalog, "2000000 managed");
         let rules = |count| {
             let ids = 1..=count;
             ids.map(|id: u32| (format!("rule/{id}"), to_json(&rule("ada", &id.to_string()))))

@@ -4,7 +4,7 @@
 //! to the log. `access.json` is rewritten once half of the stored bytes are outdated, and when the broker stops. Its
 //! format says whether the log continues it, so that a lost log is noticed.
 //!
-//! While the log continues it, the file has format 3. The change that outdates the file
+//! While the log continues it, the file has format 3 or 5. The change that outdates the file
 //! takes effect before the rewrite, and the next one waits for it. A log that doesn't continue such a file stops the
 //! start, unless replaying it changes nothing, as after a crash during the rewrite.
 
@@ -410,7 +410,7 @@ fn replay(catalog: &mut Catalog, log: &IntactRecords, selection: Selection) -> i
             next = catalog.entries.clone();
         }
         if selection == Selection::WithoutUsers {
-            part.entries.retain(|key, _| Kind::of(key) != Kind::User);
+            part.entries.retain(|key, _| !Kind::of(key).is_of_user());
         }
         replaced_rule = replaced_rule.or_else(|| find_replaced_rule(catalog, &part.entries));
         next.extend(part.entries);

@@ -31,7 +31,7 @@ pub(crate) fn adopt(own: &Catalog, logged: Catalog, is_caught_up: bool) -> Optio
     let changes = logged.entries.changes_since(&own.entries);
     catalog
         .entries
-        .extend(changes.filter(|(key, _)| Kind::of(key).keeps_access()));
+        .extend(changes.filter(|(key, _)| Kind::of(key).is_apart_from_users()));
     catalog.change_head(|head| {
         head.origin = logged.head().origin;
         head.access_version = None;
@@ -84,10 +84,12 @@ mod tests {
     fn a_log_with_only_bans_takes_the_users_of_the_node() {
         let mut own = catalog(5, "a", "user/ada");
         own.entries.set("ban/own/0000", "x");
+        own.entries.set("old-password/ada", "x");
         let adoption =
             adopt(&own, catalog(1, "b", "ban/logged/0000"), true).expect("the log has a version");
         let mut expected = catalog(1, "b", "user/ada");
         expected.entries.set("ban/logged/0000", "x");
+        expected.entries.set("old-password/ada", "x");
         assert_eq!(
             adoption,
             Adoption {

@@ -12,7 +12,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use self::syntax::is_json;
 use crate::bans::{Removals, StoredBan};
-use crate::catalog::{BAN_REMOVALS, Catalog, DELETED, GENERATION, HEAD, Head, USER};
+use crate::catalog::{
+    BAN_REMOVALS, Catalog, DELETED, GENERATION, HEAD, Head, PROFILE_PREFIXES, USER,
+};
 use crate::feeds::{self, FeedSettings};
 use crate::rules::RuleRecord;
 use crate::settings::SettingsHistory;
@@ -25,6 +27,9 @@ const FORMAT: u32 = 1;
 const FORMAT_WITH_SETTINGS_OR_BANS: u32 = 2;
 /// Format of a file that is incomplete without `access.log`.
 const FORMAT_WITH_LOG: u32 = 3;
+/// Formats of a file in which a user has an expiry date, which releases before 0.6.0 would ignore.
+const FORMAT_WITH_EXPIRY: u32 = 4;
+const FORMAT_WITH_EXPIRY_AND_LOG: u32 = 5;
 const NEEDS_NEWER_VERSION: &str = "needs a newer version of Dunlin";
 
 /// Records to read.
@@ -57,7 +62,12 @@ pub(crate) fn write_stored(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let document = Document::of(catalog);
-    let format = if has_log {
+    let has_expiries = catalog.has_expiries();
+    let format = if has_expiries && has_log {
+        FORMAT_WITH_EXPIRY_AND_LOG
+    } else if has_expiries {
+        FORMAT_WITH_EXPIRY
+    } else if has_log {
         FORMAT_WITH_LOG
     } else if document.settings.is_empty() && document.bans.active.is_empty() {
         FORMAT
@@ -91,16 +101,19 @@ pub fn read(input: &mut dyn BufRead) -> io::Result<Catalog> {
 pub(crate) fn read_stored(input: &mut dyn BufRead, selection: Selection) -> io::Result<Stored> {
     let (format, mut catalog) = match selection {
         Selection::All => {
-            let Contents { format, document } = parse::<Document<Users, Generations>>(input)?;
+            let Contents { format, document } =
+                parse::<Document<Users, Generations, Profiles>>(input)?;
             let mut catalog = document.without_users();
             let mut entries = document.users.0;
             entries.extend(document.generations.0.iter());
+            entries.extend(document.profiles.0.iter());
             entries.extend(catalog.entries.iter());
             catalog.entries = entries;
             (format, catalog)
         }
         Selection::WithoutUsers => {
-            let Contents { format, document } = parse::<Document<IgnoredAny, IgnoredAny>>(input)?;
+            let Contents { format, document } =
+                parse::<Document<IgnoredAny, IgnoredAny, IgnoredAny>>(input)?;
             (format, document.without_users())
         }
     };
@@ -109,7 +122,7 @@ pub(crate) fn read_stored(input: &mut dyn BufRead, selection: Selection) -> io::
     if objects > 0 && catalog.head().access_version == Some(0) {
         catalog.change_head(|head| head.access_version = None);
     }
-    let has_log = format == FORMAT_WITH_LOG;
+    let has_log = matches!(format, FORMAT_WITH_LOG | FORMAT_WITH_EXPIRY_AND_LOG);
     Ok(Stored { catalog, has_log })
 }
 
@@ -120,15 +133,19 @@ struct Contents<D> {
     document: D,
 }
 
-/// The records, with `U` for the password hashes and `G` for the generations of the users.
+/// The records, with `U` for the password hashes, `G` for the generations and `P` for the profiles of the users.
 #[derive(Deserialize, Serialize)]
-#[serde(bound(serialize = "U: Serialize, G: Serialize + Default + PartialEq"))]
-struct Document<U, G> {
+#[serde(bound(
+    serialize = "U: Serialize, G: Serialize + Default + PartialEq, P: Serialize + Default + PartialEq"
+))]
+struct Document<U, G, P> {
     version: u64,
     head: Head,
     users: U,
     #[serde(default, skip_serializing_if = "is_default")]
     generations: G,
+    #[serde(default, skip_serializing_if = "is_default")]
+    profiles: P,
     rules: BTreeMap<u32, RuleRecord>,
     #[serde(default, skip_serializing_if = "is_default")]
     feeds: BTreeMap<String, FeedSettings>,
@@ -163,7 +180,12 @@ struct Users(Entries);
 #[derive(Default, PartialEq)]
 struct Generations(Entries);
 
-impl Document<Users, Generations> {
+/// Entries of which the file has those that the module `profiles` describes, with their whole keys. Empty if there are
+/// none.
+#[derive(Default, PartialEq)]
+struct Profiles(Entries);
+
+impl Document<Users, Generations, Profiles> {
     fn of(catalog: &Catalog) -> Self {
         let entries = &catalog.entries;
         let feeds = catalog
@@ -174,6 +196,7 @@ impl Document<Users, Generations> {
             head: catalog.head(),
             users: Users(entries.clone()),
             generations: Generations::default(),
+            profiles: Profiles::default(),
             rules: catalog.rules(),
             feeds: feeds.collect(),
             tenants: catalog.tenants(),
@@ -193,6 +216,9 @@ impl Document<Users, Generations> {
         if !entries.positions_within(GENERATION).is_empty() {
             document.generations.0 = entries.clone();
         }
+        if profile_entries(entries).next().is_some() {
+            document.profiles.0 = entries.clone();
+        }
         let written = document.without_users().entries;
         let rest = catalog.positions_without_users();
         for (key, value) in rest
@@ -207,7 +233,7 @@ impl Document<Users, Generations> {
     }
 }
 
-impl<U, G> Document<U, G> {
+impl<U, G, P> Document<U, G, P> {
     fn without_users(&self) -> Catalog {
         let mut catalog = Catalog {
             version: self.version,
@@ -252,6 +278,22 @@ impl Serialize for Generations {
         serializer.collect_map(
             entries.map(|(name, text)| (name, text.parse::<u64>().unwrap_or_default())),
         )
+    }
+}
+
+impl Serialize for Profiles {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(profile_entries(&self.0))
+    }
+}
+
+impl<'de> Deserialize<'de> for Profiles {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let visitor = EntriesVisitor {
+            prefix: "",
+            to_text: String::clone,
+        };
+        deserializer.deserialize_map(visitor).map(Profiles)
     }
 }
 
@@ -303,6 +345,11 @@ impl<'de, V: DeserializeOwned> Visitor<'de> for EntriesVisitor<V> {
     }
 }
 
+fn profile_entries(entries: &Entries) -> impl Iterator<Item = (&str, &str)> {
+    let prefixes = PROFILE_PREFIXES.into_iter();
+    prefixes.flat_map(move |prefix| entries.range(entries.positions_within(prefix)))
+}
+
 fn parse<D: DeserializeOwned>(input: &mut dyn BufRead) -> io::Result<Contents<D>> {
     const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
     if input.fill_buf()?.starts_with(BYTE_ORDER_MARK) {
@@ -324,7 +371,7 @@ fn parse<D: DeserializeOwned>(input: &mut dyn BufRead) -> io::Result<Contents<D>
 
 fn known_format<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
     match u32::deserialize(deserializer)? {
-        format @ (FORMAT | FORMAT_WITH_SETTINGS_OR_BANS | FORMAT_WITH_LOG) => Ok(format),
+        format @ FORMAT..=FORMAT_WITH_EXPIRY_AND_LOG => Ok(format),
         format => Err(de::Error::custom(format!(
             "format {format} {NEEDS_NEWER_VERSION}"
         ))),

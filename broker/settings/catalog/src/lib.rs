@@ -19,11 +19,12 @@
 //!  follow                                decides between the catalog of a node and that of its cluster
 //!  plan                                  the edits that lead to the queues, streams and rules of a file or version
 //!  edit  superusers                      changes that operators request, and their limits
+//!  user_changes  deadlines               rotations of passwords, and the dates at which users and passwords end
 //!  check  compile  json                  validation, the form for access policies, and `access.json`
 //!  settings                              versions of the managed settings
 //!  objects                               queues, streams and rules as in a file, and their changes
 //!  users rules feeds tenants             records
-//!  bans sign_ins bridge_ids
+//!  profiles bans sign_ins bridge_ids
 //!  catalog  error                        versions and kinds of records
 //!  observed                              a value for whose changes tasks can wait
 //! ```
@@ -34,6 +35,7 @@ mod bridge_ids;
 mod catalog;
 mod check;
 mod compile;
+mod deadlines;
 pub mod edit;
 mod error;
 pub mod feeds;
@@ -43,6 +45,7 @@ pub mod json;
 pub mod objects;
 mod observed;
 pub mod plan;
+pub mod profiles;
 pub mod rules;
 pub mod settings;
 mod settings_progress;
@@ -50,6 +53,7 @@ pub mod sign_ins;
 mod store;
 pub mod superusers;
 pub mod tenants;
+mod user_changes;
 mod users;
 mod waiter;
 

@@ -4,9 +4,14 @@
 //! metadata log, and each node then adds it to its local log, from which it starts.
 //!
 //! Further users visit no session, unless a listener with managed users also has an authentication plugin, which may have
-//! admitted the same name, or an old session doesn't record its login. New passwords look for the sessions of their users.
+//! admitted the same name, or an old session doesn't record its login. Ended passwords and expiries look for the sessions of
+//! their users, and other changes of profiles visit none.
 //! The first user, a changed record of tenants, and all other changes except bans, sign-ins and bridge IDs check all
 //! sessions, in the background.
+
+#[cfg(test)]
+mod tests;
+mod upkeep;
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -16,14 +21,17 @@ use std::time::Duration;
 
 use dunlin_auth::{ManagedAccess, Tenancy, placeholder_advice};
 use dunlin_entries::{CommitError, LocalFuture, SharedLog};
+use dunlin_time::Clock;
 use tokio::sync::{Mutex, Notify};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
 use crate::bridge_ids;
 use crate::catalog::{Catalog, Kind, Kinds, RULE};
+use crate::deadlines::Deadlines;
 use crate::follow::{self, Adoption};
 use crate::observed::Observed;
+use crate::profiles;
 use crate::settings_progress::SettingsProgress;
 use crate::waiter::{CatalogWaiter, wait_for_version};
 
@@ -60,6 +68,8 @@ pub struct StoreOptions {
     pub origin: u64,
     /// Whether this process is a failover instance, which gets the managed settings from its parent.
     pub is_failover: bool,
+    /// Source of the date, by which users expire and overlaps end.
+    pub clock: Clock,
 }
 
 /// Version of the catalog that has just taken effect.
@@ -80,7 +90,14 @@ pub struct CatalogStore {
     shared: Option<Arc<dyn SharedLog>>,
     origin: u64,
     is_failover: bool,
+    clock: Clock,
     catalog: RefCell<Catalog>,
+    /// Dates of the users in `catalog`.
+    deadlines: RefCell<Deadlines>,
+    /// Wakes the task that waits for the next deadline.
+    deadlines_changed: Notify,
+    /// Whether a task is removing the hashes of ended passwords.
+    is_removing: Cell<bool>,
     access: RefCell<ManagedAccess>,
     /// Version that all observers have applied.
     applied: Observed<u64>,
@@ -112,7 +129,11 @@ impl CatalogStore {
             shared: options.shared,
             origin: options.origin,
             is_failover: options.is_failover,
+            clock: options.clock,
             catalog: RefCell::default(),
+            deadlines: RefCell::default(),
+            deadlines_changed: Notify::new(),
+            is_removing: Cell::new(false),
             access: RefCell::new(options.access),
             applied: Observed::default(),
             observers: RefCell::default(),
@@ -129,8 +150,9 @@ impl CatalogStore {
         store
     }
 
-    /// Starts to follow the metadata log, if the broker belongs to a cluster. Call it once.
+    /// Starts to follow the clock, and the metadata log if the broker belongs to a cluster. Call it once.
     pub fn start_following(self: &Rc<Self>) {
+        self.start_upkeep();
         if let Some(log) = self.shared.clone() {
             let known = self.follow(&*log);
             spawn_local(self.clone().keep_following(log, known));
@@ -206,6 +228,13 @@ impl CatalogStore {
         log.is_none_or(|log| log.has_cluster_version(bridge_ids::CLUSTER_VERSION))
     }
 
+    /// Returns whether all nodes can read the profiles of users. Until then, a change stores no dates, and is refused if it
+    /// has attributes, an expiry or an overlap.
+    pub fn supports_profiles(&self) -> bool {
+        let log = self.shared.as_ref();
+        log.is_none_or(|log| log.has_cluster_version(profiles::CLUSTER_VERSION))
+    }
+
     /// Checks that the cluster could commit a change now.
     ///
     /// # Errors
@@ -243,8 +272,13 @@ impl CatalogStore {
         }
     }
 
-    async fn commit(&self, base: &Catalog, next: Catalog) -> Result<(), CommitError> {
+    async fn commit(&self, base: &Catalog, mut next: Catalog) -> Result<(), CommitError> {
         debug_assert!(self.is_writable() && next.version == base.version + 1);
+        if !self.supports_profiles() {
+            // A node that isn't ready may not know the cluster version.
+            self.check_available()?;
+            next.forget_dates_since(base)?;
+        }
         let next = self.complete(base, next);
         if let Some(problem) = next.problems_since(base).next() {
             return Err(CommitError::Unavailable(problem.to_string()));
@@ -285,7 +319,9 @@ impl CatalogStore {
     /// Puts a catalog into effect. With `replaces_access`, observers get its users even if they are unchanged.
     fn install(&self, catalog: &Catalog, replaces_access: bool) -> Kinds {
         let before = self.catalog.replace(catalog.clone());
-        let changed = catalog.kinds_changed_since(&before);
+        let mut changed = catalog.kinds_changed_since(&before);
+        let now_ms = self.clock.system_ms();
+        self.find_ended_logins(catalog, &before, now_ms, &mut changed);
         log_problems(catalog, &before);
         if changed.contains(Kind::Settings) {
             let newest = catalog.newest_settings();
@@ -293,8 +329,8 @@ impl CatalogStore {
                 .set_wanted(newest.map(|revision| revision.settings));
         }
         let mut access = None;
-        if replaces_access || changed.has_access() {
-            let next = catalog.recompile(&self.access.borrow(), &changed);
+        if replaces_access || changed.has_access() || !changed.ended_logins().is_empty() {
+            let next = catalog.recompile(&self.access.borrow(), &changed, now_ms);
             self.access.replace(next.clone());
             access = Some(next);
         }
@@ -317,6 +353,26 @@ impl CatalogStore {
         }
         self.applied.modify(|applied| *applied = catalog.version);
         changed
+    }
+
+    /// Adds the users to `changed` whose logins the change or the time has ended, and updates the deadlines.
+    fn find_ended_logins(
+        &self,
+        catalog: &Catalog,
+        before: &Catalog,
+        now_ms: u64,
+        changed: &mut Kinds,
+    ) {
+        let mut deadlines = self.deadlines.borrow_mut();
+        changed.add_ended_logins(deadlines.crossed(now_ms));
+        deadlines.advance(now_ms);
+        if changed.changes_some_users() {
+            changed.add_ended_logins(catalog.logins_ended_since(before, now_ms));
+        }
+        if changed.contains(Kind::Profile) || changed.contains(Kind::Rotation) {
+            deadlines.update(catalog, before);
+            self.deadlines_changed.notify_one();
+        }
     }
 
     /// Puts the catalog of the metadata log into effect. Returns the version that the log has.
@@ -392,6 +448,9 @@ impl CatalogStore {
             return Ok(());
         }
         if !self.supports_bridge_ids() && own.forget_bridge_ids() {
+            self.install(&own, false);
+        }
+        if !self.supports_profiles() && own.forget_dates_since(&Catalog::default())? {
             self.install(&own, false);
         }
         if !is_unshared {

@@ -4,9 +4,15 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use dunlin_auth::{UserGeneration, UserList};
+use dunlin_auth::{OldPassword, UserAttributes, UserGeneration, UserList};
 
-use crate::catalog::{Catalog, GENERATION, USER};
+use crate::catalog::{Catalog, GENERATION, USER, USER_PREFIXES};
+
+/// The users of a catalog, as logins see them at one date.
+pub(crate) struct UsersAt {
+    pub catalog: Catalog,
+    pub date_ms: u64,
+}
 
 impl Catalog {
     pub fn user_count(&self) -> usize {
@@ -31,10 +37,19 @@ impl Catalog {
         &'a self,
         first: &str,
     ) -> impl Iterator<Item = (&'a str, &'a str)> + Clone + use<'a> {
-        let start = self.entries.position(&format!("{USER}{first}"));
-        let end = self.entries.positions_within(USER).end;
+        self.within_from(USER, first)
+    }
+
+    /// Returns the names and values of the entries with a prefix, without the names that sort before `first`.
+    pub(crate) fn within_from<'a>(
+        &'a self,
+        prefix: &'static str,
+        first: &str,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> + Clone + use<'a> {
+        let start = self.entries.position(&format!("{prefix}{first}"));
+        let end = self.entries.positions_within(prefix).end;
         let entries = self.entries.range(start..end);
-        entries.map(|(key, hash)| (&key[USER.len()..], hash))
+        entries.map(move |(key, value)| (&key[prefix.len()..], value))
     }
 
     pub fn user_names(&self) -> impl Iterator<Item = &str> + Clone {
@@ -42,14 +57,16 @@ impl Catalog {
     }
 
     /// Returns the positions of all entries except those of users.
-    pub(crate) fn positions_without_users(&self) -> [Range<usize>; 3] {
-        let generations = self.entries.positions_within(GENERATION);
-        let users = self.entries.positions_within(USER);
-        [
-            0..generations.start,
-            generations.end..users.start,
-            users.end..self.entries.len(),
-        ]
+    pub(crate) fn positions_without_users(&self) -> Vec<Range<usize>> {
+        let mut gaps = Vec::new();
+        let mut start = 0;
+        for prefix in USER_PREFIXES {
+            let skipped = self.entries.positions_within(prefix);
+            gaps.push(start..skipped.start);
+            start = skipped.end;
+        }
+        gaps.push(start..self.entries.len());
+        gaps
     }
 
     /// Returns the names of the users that were created, changed or deleted since `older`.
@@ -82,31 +99,52 @@ impl Catalog {
         if names.iter().any(|name| self.has_user(name)) {
             self.change_head(|head| head.requires_logins = true);
         }
-        for prefix in [GENERATION, USER] {
+        for prefix in USER_PREFIXES {
             self.entries
                 .extend(names.iter().map(|name| (format!("{prefix}{name}"), "")));
         }
     }
 }
 
-impl UserList for Catalog {
+impl UserList for UsersAt {
     fn count(&self) -> usize {
-        self.user_count()
+        self.catalog.user_count()
     }
 
     fn hash_of(&self, name: &str) -> Option<&str> {
-        self.password_hash(name)
+        self.catalog.password_hash(name)
     }
 
-    fn hash_at(&self, index: usize) -> Option<&str> {
-        let users = self.entries.positions_within(USER);
-        let (_, hash) = self.entries.range(users.start + index..users.end).next()?;
-        Some(hash)
+    fn name_at(&self, index: usize) -> Option<&str> {
+        let entries = &self.catalog.entries;
+        let users = entries.positions_within(USER);
+        let (key, _) = entries.range(users.start + index..users.end).next()?;
+        key.strip_prefix(USER)
     }
 
     fn generation_of(&self, name: &str) -> UserGeneration {
-        let version = self.read(&format!("{GENERATION}{name}"));
+        let version = self.catalog.read(&format!("{GENERATION}{name}"));
         UserGeneration::new(version.unwrap_or_default())
+    }
+
+    fn date_ms(&self) -> u64 {
+        self.date_ms
+    }
+
+    fn is_expired(&self, name: &str) -> bool {
+        self.catalog.profile(name).is_expired(self.date_ms)
+    }
+
+    fn old_password_of(&self, name: &str) -> Option<OldPassword<'_>> {
+        self.catalog.old_password(name, 0)
+    }
+
+    fn has_unused_password(&self, name: &str) -> bool {
+        self.catalog.uses_old_password(name)
+    }
+
+    fn attributes_of(&self, name: &str) -> UserAttributes<'_> {
+        self.catalog.profile(name).attributes
     }
 }
 
@@ -129,8 +167,7 @@ mod tests {
         assert!(only_adds(&with_user(&base, "bob", "HASH")));
         assert!(only_adds(&with_user(&base, "ada", "OTHER")));
         let both = with_user(&with_user(&base, "bob", "HASH"), "ada", "OTHER");
-        let changed = both.kinds_changed_since(&base);
-        assert_eq!(*changed.new_passwords(), BTreeSet::from(["ada".to_owned()]));
+        assert_eq!(Vec::from_iter(both.logins_ended_since(&base, 0)), ["ada"]);
         for key in ["rule/1", "tenant/acme", "tenant-user/bob", "later/kind"] {
             let mut next = with_user(&base, "bob", "HASH");
             next.entries.set(key, "x");

@@ -17,6 +17,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dunlin_auth::Login;
+use dunlin_catalog::{Kind, Kinds};
 use dunlin_connection::is_reserved_client_id;
 use dunlin_router::{Router, Session};
 use tokio::sync::watch;
@@ -111,17 +112,23 @@ impl SessionReview {
         shared.progress.send_modify(|it| it.requested += 1);
     }
 
-    /// Applies `terms` that [only add users](dunlin_catalog::Kinds::only_adds_users) to the previous ones. Checks only
-    /// the sessions of the users in `new_passwords`, unless a new user can displace a session.
-    pub fn apply_added_users(&self, mut terms: SessionTerms, new_passwords: &BTreeSet<String>) {
+    /// Applies the `terms` that result from a change of the catalog to the sessions that it may affect.
+    pub fn apply_change(&self, terms: SessionTerms, changed: &Kinds) {
         let mut policies = terms.policies.iter();
         let has_plugin = policies.any(|(_, policy)| policy.may_lose_logins_to_new_users());
-        if has_plugin || self.0.has_unknown_logins.load(Ordering::Relaxed) {
+        let may_displace = changed.contains(Kind::User)
+            && (has_plugin || self.0.has_unknown_logins.load(Ordering::Relaxed));
+        if changed.only_adds_users() && !may_displace {
+            self.apply_to_users(terms, changed.ended_logins());
+        } else {
             self.apply_to_all_sessions(terms);
-            return;
         }
-        terms.only_users = Some(new_passwords.clone());
-        if !new_passwords.is_empty() {
+    }
+
+    /// Applies `terms` that only affect the sessions of `users`. Visits no session if there are none.
+    fn apply_to_users(&self, mut terms: SessionTerms, users: &BTreeSet<String>) {
+        terms.only_users = Some(users.clone());
+        if !users.is_empty() {
             self.apply_to_all_sessions(terms);
             return;
         }

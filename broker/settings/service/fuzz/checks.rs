@@ -22,7 +22,7 @@ pub fn request(input: &[u8]) {
         let received = Call::accept(join(&bytes[..], sink())).await;
         assert_eq!(received.expect("a request").0, request);
 
-        if let Request::Relay { client } | Request::RelayWithListener { client, .. } = request {
+        if let Request::Relay { client } | Request::RelayWithDetails { client, .. } = request {
             let _ = client.into_client(None);
         }
     });

@@ -5,9 +5,11 @@
 //! has registered all its handlers, it closes other calls at once.
 
 use std::io;
+use std::num::NonZeroU32;
 use std::rc::Rc;
 use std::time::Duration;
 
+use dunlin_auth::PasswordVersion;
 use dunlin_connection::PreAuthenticated;
 use dunlin_net::ByteStream;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -35,8 +37,9 @@ const QUEUED_CALLS: usize = 256;
 /// most 30 seconds, and with at most 16,384 others of its kind. Then its stream is closed, and the caller may try again.
 #[derive(Default)]
 pub struct Dispatcher {
-    /// Served by [`serve_relayed_clients`](Self::serve_relayed_clients). The second argument is the name of the listener.
-    relay: Inbox<(Box<RelayedClient>, Option<String>)>,
+    /// Served by [`serve_relayed_clients`](Self::serve_relayed_clients). The arguments are the fields of
+    /// [`Request::RelayWithDetails`].
+    relay: Inbox<(Box<RelayedClient>, Option<String>, Option<u32>)>,
     /// The arguments are the client ID and the serial number.
     pub revocation: Inbox<(String, Serial)>,
     pub api: Inbox<ApiCaller>,
@@ -68,12 +71,15 @@ impl Dispatcher {
             call: call.boxed(),
         };
         match request {
-            Request::Relay { client } => self.pass(&self.relay, incoming, (client, None)).await,
-            Request::RelayWithListener {
+            Request::Relay { client } => {
+                self.pass(&self.relay, incoming, (client, None, None)).await
+            }
+            Request::RelayWithDetails {
                 client,
                 listener_name,
+                password_version,
             } => {
-                let arguments = (client, Some(listener_name));
+                let arguments = (client, listener_name, password_version);
                 self.pass(&self.relay, incoming, arguments).await;
             }
             Request::Revocation { client_id, serial } => {
@@ -97,13 +103,16 @@ impl Dispatcher {
         &self,
         accept: impl Fn(Box<dyn ByteStream>, PreAuthenticated) -> io::Result<()> + 'static,
     ) {
-        self.relay
-            .serve(async move |mut call, (client, listener_name)| {
-                let client = client.into_client(listener_name)?;
+        self.relay.serve(
+            async move |mut call, (client, listener_name, password_version)| {
+                let mut client = client.into_client(listener_name)?;
+                let password_version = password_version.and_then(NonZeroU32::new);
+                client.grant.password_version = password_version.map(PasswordVersion);
                 // If the client has given up, its connection ends at the first read.
                 let _ = call.send(&Confirmation::Done {}).await;
                 accept(call.into_stream(), client)
-            });
+            },
+        );
     }
 
     /// Declares that this process registers no further handlers. Calls without a handler then end at once.

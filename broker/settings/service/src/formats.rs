@@ -7,11 +7,15 @@ use std::fmt::Debug;
 use std::fs;
 use std::future::{pending, ready};
 use std::io::{self, Cursor, ErrorKind};
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_auth::{Certificate, CertificateDetails, Grant, GrantedRules, Login, Permission};
+use dunlin_auth::{
+    Certificate, CertificateDetails, Grant, GrantedRules, Login, PasswordVersion, Permission,
+    UserGeneration,
+};
 use dunlin_connection::PreAuthenticated;
 use dunlin_framing::Frame;
 use dunlin_wire::{DecodeError, decode};
@@ -26,7 +30,7 @@ use crate::{
 type Recorded = Join<Cursor<Vec<u8>>, Vec<u8>>;
 
 /// Request of version 7 for a client of the first listener, which is named `[::]:1` on the calling node.
-const RELAY_WITH_LISTENER: &[u8] = b"\x0c\x02#0\0\0\0\0\0\0\0\0\0\0\0\0\x06[::]:1";
+const RELAY_WITH_LISTENER: &[u8] = b"\x0c\x02#0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x06[::]:1\0";
 
 #[tokio::test]
 async fn requests_have_the_bytes_of_version_6() {
@@ -104,6 +108,22 @@ async fn the_name_of_a_listener_is_sent_from_version_7() {
     let request = Request::relay(&client, 7);
     assert!(open(&request, 6).await.is_err());
     let expected = frame(RELAY_WITH_LISTENER);
+    let mut call = open(&request, 7).await.expect("there is room");
+    assert_eq!(call.stream().writer(), &expected);
+    assert_eq!(accept(&expected).await.expect("a request").0, request);
+}
+
+#[tokio::test]
+async fn the_version_of_a_managed_password_is_sent_from_version_7() {
+    let mut client = client_of_listener("a");
+    client.grant.login = Login::PasswordFile(UserGeneration::default());
+    client.grant.password_version = NonZeroU32::new(9).map(PasswordVersion);
+    assert_eq!(Request::relay(&client, 7), relay(&client));
+
+    client.grant.login = Login::Managed(UserGeneration::default());
+    assert!(matches!(relay(&client), Request::Relay { .. }));
+    let request = Request::relay(&client, 7);
+    let expected = frame(b"\x0c\x01a\0\0\0\0\0\0\x06\0\0\0\0\0\0\x01\x09");
     let mut call = open(&request, 7).await.expect("there is room");
     assert_eq!(call.stream().writer(), &expected);
     assert_eq!(accept(&expected).await.expect("a request").0, request);

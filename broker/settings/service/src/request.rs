@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use dunlin_auth::Login;
 use dunlin_connection::PreAuthenticated;
 use dunlin_framing::Frame;
 use dunlin_wire::{wire_enum, wire_struct};
@@ -10,8 +11,8 @@ use strum::IntoStaticStr;
 
 use crate::client::{RelayedClient, Serial};
 
-/// First cluster version with [`Request::RelayWithListener`].
-const LISTENER_NAME_VERSION: u16 = 7;
+/// First cluster version with [`Request::RelayWithDetails`].
+const RELAY_DETAILS_VERSION: u16 = 7;
 
 /// Job that one node asks of another. Each variant names what follows on the stream.
 #[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr)]
@@ -42,10 +43,13 @@ pub enum Request {
     Backup {},
     /// Sends the uploaded file with this SHA-256 digest, as [`FilePiece`](crate::FilePiece)s.
     Upload { digest: [u8; 32] },
-    /// Like [`Relay`](Self::Relay), with the name that the client's listener has on the calling node.
-    RelayWithListener {
+    /// Like [`Relay`](Self::Relay), with more about the client.
+    RelayWithDetails {
         client: Box<RelayedClient>,
-        listener_name: String,
+        /// Name that the client's listener has on the calling node.
+        listener_name: Option<String>,
+        /// [Version](dunlin_auth::PasswordVersion) of the password with which a managed user has logged in.
+        password_version: Option<u32>,
     },
 }
 
@@ -74,7 +78,7 @@ wire_enum! {
         9 Handover {}
         10 Backup {}
         11 Upload { digest }
-        12 RelayWithListener { client listener_name } since 7
+        12 RelayWithDetails { client listener_name password_version } since 7
     }
 }
 
@@ -91,14 +95,18 @@ impl Frame for Request {
 impl Request {
     /// Returns the request that relays a client, in the form that all nodes of a cluster with this version can read.
     pub fn relay(client: &PreAuthenticated, cluster_version: u16) -> Self {
-        let name = client.listener_name.as_deref();
+        let listener_name = client.listener_name.as_deref().map(String::from);
+        let is_managed = matches!(client.grant.login, Login::Managed(_));
+        let password_version = client.grant.password_version.filter(|_| is_managed);
+        let has_details = listener_name.is_some() || password_version.is_some();
         let client = Box::new(RelayedClient::new(client));
-        match name {
-            Some(name) if cluster_version >= LISTENER_NAME_VERSION => Request::RelayWithListener {
-                client,
-                listener_name: name.into(),
-            },
-            _ => Request::Relay { client },
+        if !has_details || cluster_version < RELAY_DETAILS_VERSION {
+            return Request::Relay { client };
+        }
+        Request::RelayWithDetails {
+            client,
+            listener_name,
+            password_version: password_version.map(|version| version.0.get()),
         }
     }
 

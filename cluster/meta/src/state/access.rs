@@ -17,7 +17,8 @@ pub fn max_catalog_entries(cluster_version: u16) -> usize {
     match cluster_version {
         ..=4 => 1 << 16,
         5 => 1 << 17,
-        6.. => 1 << 22,
+        6 => 1 << 22,
+        7.. => 1 << 24,
     }
 }
 

@@ -149,7 +149,7 @@ fn staged_parts_have_the_bytes_of_version_4() {
 
 #[test]
 fn the_number_of_entries_depends_on_the_cluster_version() {
-    for (version, limit) in [(4, 65_536), (5, 131_072), (6, 4_194_304)] {
+    for (version, limit) in [(4, 65_536), (5, 131_072), (6, 4_194_304), (7, 16_777_216)] {
         for (total, refusal) in [(limit, None), (limit + 1, Some(Refusal::LimitReached))] {
             let part = Command::EditAccessPart {
                 version: 0,

@@ -5,7 +5,7 @@ pub(crate) mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use dunlin_codec::ReasonCode;
@@ -54,6 +54,8 @@ pub(crate) struct LocalMember {
     pub retained_sync: RetainedSync,
     /// Publishes the managed users and access rules to the broker.
     pub access: watch::Sender<Versioned>,
+    /// Publishes [`ClusterState::has_staged_edit`] to the broker.
+    pub has_staged_edit: Arc<AtomicBool>,
     /// Publishes [`LeaseEnd::confirmed_at`] to other threads, in milliseconds.
     pub lease_confirmed_at: Arc<AtomicU64>,
     /// View that periodic tasks read while the metadata thread sleeps.
@@ -92,6 +94,7 @@ impl LocalMember {
             effects,
             retained_sync: RetainedSync::new(router.clone(), transport.clone()),
             access: watch::Sender::default(),
+            has_staged_edit: Arc::default(),
             lease_confirmed_at: Arc::default(),
             quiet_view: QuietView::default(),
             service: NodeStatePublisher::new(),
@@ -214,6 +217,8 @@ impl LocalMember {
         {
             self.access.send_replace(document.clone());
         }
+        self.has_staged_edit
+            .store(state.has_staged_edit(), Ordering::Relaxed);
         for change in &changes {
             match *change {
                 Change::Joined { node, .. } | Change::Up { node, .. } => {

@@ -205,6 +205,7 @@ impl NodeBuilder {
             node_state,
             lease_confirmed_at: member.lease_confirmed_at.clone(),
             access: member.access.subscribe(),
+            has_staged_edit: member.has_staged_edit.clone(),
             credentials: self.credentials.clone(),
             routing,
             interests,

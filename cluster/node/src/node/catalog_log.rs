@@ -1,5 +1,6 @@
 //! Reads and changes the entries of the catalog in the metadata log.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dunlin_entries::{CommitError, Entries, LocalFuture, Part, SharedLog, Versioned, split};
@@ -29,6 +30,10 @@ impl SharedLog for Node {
 
     fn has_cluster_version(&self, version: u16) -> bool {
         self.cluster_version() >= version
+    }
+
+    fn has_unfinished_edit(&self) -> bool {
+        self.has_staged_edit.load(Ordering::Relaxed)
     }
 
     fn check(&self) -> Result<(), CommitError> {

@@ -304,7 +304,7 @@ impl Broker {
             spans: None,
         });
         let server = Server::new(worker, machine);
-        let catalog = catalog::open(machine, &node, role == Role::Node)?;
+        let catalog = catalog::open(machine, &node, role == Role::Node, clock)?;
         if !matches!(role, Role::Instance(_)) {
             machine.running_settings.take();
         }

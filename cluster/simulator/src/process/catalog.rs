@@ -15,6 +15,7 @@ use dunlin_log::FaultyDisk;
 use dunlin_node::Node;
 use dunlin_reconciler::{ManagedPolicies, SessionReview, SessionTerms};
 use dunlin_router::{Router, Session};
+use dunlin_time::Clock;
 use tokio::time::sleep;
 
 use super::server::Server;
@@ -25,7 +26,12 @@ use crate::machine::Machine;
 const SAVE_TIME: Duration = Duration::from_millis(5);
 
 /// Loads the catalog from the disk of a machine. A process without files starts with an empty one.
-pub fn open(machine: &Machine, node: &Arc<Node>, has_files: bool) -> io::Result<Rc<CatalogStore>> {
+pub fn open(
+    machine: &Machine,
+    node: &Arc<Node>,
+    has_files: bool,
+    clock: Clock,
+) -> io::Result<Rc<CatalogStore>> {
     let mut stored = Catalog::default();
     let mut local = None::<Box<dyn LocalLog>>;
     if has_files {
@@ -47,6 +53,7 @@ pub fn open(machine: &Machine, node: &Arc<Node>, has_files: bool) -> io::Result<
         access: ManagedAccess::new(pool).map_err(io::Error::other)?,
         origin: machine.environment.random(),
         is_failover: !has_files,
+        clock,
     }))
 }
 
@@ -80,12 +87,7 @@ impl Access {
             let is_ignored = ignores_rules && update.changed.contains(Kind::Rule);
             if let Some(access) = update.access.filter(|_| !is_ignored) {
                 self.policies.borrow_mut().replace(access);
-                if update.changed.only_adds_users() {
-                    self.review
-                        .apply_added_users(self.terms(), update.changed.new_passwords());
-                } else {
-                    self.review.apply_to_all_sessions(self.terms());
-                }
+                self.review.apply_change(self.terms(), update.changed);
             }
         });
     }

@@ -105,6 +105,7 @@ fn start(disk: Option<&Disk>, log: Option<&Arc<Log>>) -> ClientIds {
         access: ManagedAccess::default(),
         origin: 1,
         is_failover: false,
+        clock: dunlin_time::Clock::start(),
     });
     let ids = ClientIds::start(catalog.clone());
     catalog.start_following();

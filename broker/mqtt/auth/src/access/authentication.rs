@@ -199,6 +199,10 @@ impl AuthOutcome {
                     plugin().map_or_else(|| cause.into(), |refusal| format!("{refusal}: {cause}"));
                 denied(Denial::BadCredentials, Some(details))
             }
+            AuthenticatorOutcome::Denied(Denial::EndedPassword) => {
+                let details = "old password, whose overlap has ended";
+                denied(Denial::EndedPassword, Some(details.into()))
+            }
             AuthenticatorOutcome::Denied(denial) => denied(denial, plugin()),
             AuthenticatorOutcome::Continue { data, state } => Self::Continue(AuthExchange {
                 data,

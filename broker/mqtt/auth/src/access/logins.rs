@@ -4,7 +4,7 @@ use dunlin_topic::tenant;
 
 use super::{AccessPolicy, AllowAnonymous};
 use crate::password::{ManagedUsers, Passwords};
-use crate::{Login, LoginStatus, PasswordFile, PasswordVersion, UserGeneration};
+use crate::{Login, LoginStatus, PasswordFile, PasswordVersion, UserAttributes, UserGeneration};
 
 impl AccessPolicy {
     /// Returns whether an earlier login is still valid, apart from a [changed password](Self::has_changed_password).
@@ -36,14 +36,42 @@ impl AccessPolicy {
         }
     }
 
-    /// Returns whether `user` now has another password than the one with which a client has logged in. A user without a
+    /// Returns whether the password with which a client has logged in as `user` no longer works. A user without a
     /// password is left to [`login_status`](Self::login_status).
     pub fn has_changed_password(&self, user: Option<&str>, used: Option<PasswordVersion>) -> bool {
         let (Some(user), Some(used)) = (user, used) else {
             return false;
         };
         let current = self.password_version(user);
-        current.is_some_and(|current| current != used)
+        current.is_some_and(|current| current != used) && !self.is_old_password(user, used)
+    }
+
+    /// Returns whether `used` is the earlier password of a managed user, and still works.
+    pub fn is_old_password(&self, user: &str, used: PasswordVersion) -> bool {
+        let in_file = self.file_users();
+        let managed = self.managed_users();
+        managed.is_some_and(|users| users.old_password_version(user) == Some(used))
+            && !in_file.is_some_and(|users| users.contains_user(user))
+    }
+
+    /// Returns the version of the password of a client that another node has accepted with the password `used`. That node
+    /// may have checked a password that this one doesn't know, so it watches for a new password too.
+    pub fn localize_password_version(
+        &self,
+        user: &str,
+        used: Option<PasswordVersion>,
+    ) -> Option<PasswordVersion> {
+        let old = used.filter(|used| self.is_old_password(user, *used));
+        old.or_else(|| self.password_version(user))
+    }
+
+    /// Returns the current attributes of the managed user as which a client has logged in. Clients with another kind of
+    /// login have none, even if they have the name of a managed user.
+    pub fn user_attributes(&self, login: Login, user: Option<&str>) -> UserAttributes<'_> {
+        match (login, user, self.managed_users()) {
+            (Login::Managed(_), Some(user), Some(users)) => users.list.attributes_of(user),
+            _ => UserAttributes::default(),
+        }
     }
 
     /// Returns the version of the password that `user` needs, or `None` if the user is neither in the password file nor

@@ -4,6 +4,7 @@ use std::{borrow::Cow, net::IpAddr, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 
+use super::users::{Age, Candidate};
 use super::{HashError, HashingPool, PasswordFile, Passwords, cache::VerifiedCache};
 use crate::{
     Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial, Grant, network_of,
@@ -86,25 +87,35 @@ impl<P: Passwords> PasswordAuthenticator<P> {
             return refused;
         };
         let network = request.peer.address.map(|from| network_of(from.ip()));
-        match self.verify(username, password, network).await {
-            Ok(true) => AuthenticatorOutcome::Granted(Grant {
-                login: login.unwrap_or_default(),
-                password_version: self.file.password_version(username),
-                ..Grant::for_user(Some(username.clone()))
-            }),
-            Ok(false) => refused,
-            Err(lacking) => AuthenticatorOutcome::Denied(Denial::Unavailable(lacking)),
+        for age in [Age::Current, Age::Old] {
+            let admitted = match self.verify(username, password, age, network).await {
+                Ok(true) => self.file.admit(username, age),
+                Ok(false) => continue,
+                Err(lacking) => Err(Denial::Unavailable(lacking)),
+            };
+            return match admitted {
+                Ok(password_version) => AuthenticatorOutcome::Granted(Grant {
+                    login: login.unwrap_or_default(),
+                    password_version,
+                    ..Grant::for_user(Some(username.clone()))
+                }),
+                Err(denial) => AuthenticatorOutcome::Denied(denial),
+            };
         }
+        refused
     }
 
-    /// Returns whether the credentials are correct. An error explains why they could not be verified.
+    /// Returns whether `password` is the one of this age. An error explains why they could not be verified.
     async fn verify(
         &self,
         username: &str,
         password: &Bytes,
+        age: Age,
         network: Option<IpAddr>,
     ) -> Result<bool, Cow<'static, str>> {
-        let candidate = self.file.candidate(username);
+        let Some(candidate) = candidate_of(&*self.file, username, age) else {
+            return Ok(false);
+        };
         if !candidate.hash.is_slow() {
             return candidate.verify(password).map_err(unavailable);
         }
@@ -124,7 +135,8 @@ impl<P: Passwords> PasswordAuthenticator<P> {
         let password = password.clone();
         // The task fills the cache, so that the hash isn't wasted on a client that gives up and connects again.
         let result = slot.run(move || {
-            let is_right = file.candidate(&username).verify(&password)?;
+            let candidate = candidate_of(&*file, &username, age);
+            let is_right = candidate.map_or(Ok(false), |candidate| candidate.verify(&password))?;
             verified.insert(tag, is_right, Instant::now());
             Ok(is_right)
         });
@@ -151,6 +163,13 @@ impl<P: Passwords> Authenticator for PasswordAuthenticator<P> {
 
     fn may_log_usernames(&self) -> bool {
         true
+    }
+}
+
+fn candidate_of<'a>(users: &'a impl Passwords, user: &str, age: Age) -> Option<Candidate<'a>> {
+    match age {
+        Age::Current => Some(users.candidate(user)),
+        Age::Old => users.old_candidate(user),
     }
 }
 

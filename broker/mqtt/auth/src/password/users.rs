@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use foldhash::quality::RandomState;
 
+use super::first_logins::FirstLogins;
 use super::hash::{HashError, PasswordHash};
-use crate::{Login, LoginStatus, PasswordVersion, UserGeneration};
+use crate::{Denial, Login, LoginStatus, PasswordVersion, UserAttributes, UserGeneration};
 
 /// Users with password hashes.
 pub trait Passwords: Send + Sync + 'static {
@@ -22,8 +23,37 @@ pub trait Passwords: Send + Sync + 'static {
     /// their hashes have several formats.
     fn candidate(&self, user: &str) -> Candidate<'_>;
 
+    /// Like [`candidate`](Self::candidate), for the earlier password of a user. An unknown name has one if the user whose
+    /// hash it borrows has one.
+    fn old_candidate(&self, _user: &str) -> Option<Candidate<'_>> {
+        None
+    }
+
+    /// Accepts a client that has sent one of the passwords of `user`, and returns the version of that password.
+    ///
+    /// # Errors
+    /// The user has expired, or the password has ended.
+    fn admit(&self, user: &str, _age: Age) -> Result<Option<PasswordVersion>, Denial> {
+        Ok(self.password_version(user))
+    }
+
     /// Returns whether there is any user.
     fn has_users(&self) -> bool;
+}
+
+/// One of the two passwords that a user has during a rotation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Age {
+    Current,
+    Old,
+}
+
+/// Earlier password of a managed user.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct OldPassword<'a> {
+    pub hash: &'a str,
+    /// Date from which it no longer works, in milliseconds since 1970.
+    pub until: u64,
 }
 
 /// Hash to verify a password against.
@@ -40,7 +70,7 @@ impl Candidate<'_> {
     }
 }
 
-/// Managed users as the catalog stores them. Hashes are parsed at each login, so that no user needs a second copy.
+/// Managed users as the catalog stores them, at one date. Hashes are parsed at each login, so that no user needs a second copy.
 pub trait UserList: Send + Sync {
     /// Returns the number of users.
     fn count(&self) -> usize;
@@ -48,11 +78,26 @@ pub trait UserList: Send + Sync {
     /// Returns the password hash of a user.
     fn hash_of(&self, name: &str) -> Option<&str>;
 
-    /// Returns the password hash of the user at a position below [`count`](Self::count).
-    fn hash_at(&self, index: usize) -> Option<&str>;
+    /// Returns the name of the user at a position below [`count`](Self::count).
+    fn name_at(&self, index: usize) -> Option<&str>;
 
     /// Returns the number that distinguishes a user from deleted users of the same name.
     fn generation_of(&self, name: &str) -> UserGeneration;
+
+    /// Returns the date in milliseconds since 1970 at which this list judges users and passwords.
+    fn date_ms(&self) -> u64;
+
+    /// Returns whether a user has expired.
+    fn is_expired(&self, name: &str) -> bool;
+
+    /// Returns the earlier password of a user, which may have ended.
+    fn old_password_of(&self, name: &str) -> Option<OldPassword<'_>>;
+
+    /// Returns whether the first login of a user with its current password has to be reported.
+    fn has_unused_password(&self, name: &str) -> bool;
+
+    /// Returns the attributes of a user.
+    fn attributes_of(&self, name: &str) -> UserAttributes<'_>;
 }
 
 /// One version of the managed users.
@@ -60,15 +105,38 @@ pub(crate) struct ManagedUsers {
     pub list: Arc<dyn UserList>,
     /// Chooses the hash for an unknown name.
     pub hasher: RandomState,
+    pub first_logins: Arc<FirstLogins>,
 }
 
 impl ManagedUsers {
     /// Returns whether the login of a user with this generation is still valid.
     pub fn login_status(&self, user: &str, generation: UserGeneration) -> LoginStatus {
-        if self.list.hash_of(user).is_some() && self.list.generation_of(user) <= generation {
-            LoginStatus::Valid
-        } else {
+        if self.list.hash_of(user).is_none() || self.list.generation_of(user) > generation {
             LoginStatus::Deleted
+        } else if self.list.is_expired(user) {
+            LoginStatus::Refused
+        } else {
+            LoginStatus::Valid
+        }
+    }
+
+    /// Returns the version of the earlier password of a user, if it still works.
+    pub fn old_password_version(&self, user: &str) -> Option<PasswordVersion> {
+        let old = self.list.old_password_of(user)?;
+        (old.until > self.list.date_ms()).then(|| PasswordVersion::of_hash(old.hash))
+    }
+
+    /// Returns the user whose hashes are verified for a name, and whether that is the user of this name.
+    fn owner_of_hashes<'a>(&'a self, user: &'a str) -> (&'a str, bool) {
+        // Known names do the same work as unknown ones.
+        let index = self
+            .hasher
+            .hash_one(user)
+            .checked_rem(self.list.count() as u64);
+        let other = index.and_then(|index| self.list.name_at(index as usize));
+        match self.list.hash_of(user) {
+            Some(_) => (user, true),
+            None => (other.unwrap_or(user), false),
         }
     }
 }
@@ -80,28 +148,46 @@ impl Passwords for ManagedUsers {
     }
 
     fn password_version(&self, user: &str) -> Option<PasswordVersion> {
-        self.list.hash_of(user).map(PasswordVersion::of)
+        self.list.hash_of(user).map(PasswordVersion::of_hash)
     }
 
     fn candidate(&self, user: &str) -> Candidate<'_> {
-        let own = self.list.hash_of(user);
-        let index = self
-            .hasher
-            .hash_one(user)
-            .checked_rem(self.list.count() as u64);
-        let other = index.and_then(|index| self.list.hash_at(index as usize));
-        // A user whose hash is invalid cannot log in.
-        let parsed = own
-            .or(other)
-            .and_then(|text| PasswordHash::parse(text).ok());
-        Candidate {
-            exists: own.is_some() && parsed.is_some(),
-            hash: Cow::Owned(parsed.unwrap_or_else(PasswordHash::dummy)),
+        let (owner, is_own) = self.owner_of_hashes(user);
+        parse_candidate(self.list.hash_of(owner), is_own)
+    }
+
+    fn old_candidate(&self, user: &str) -> Option<Candidate<'_>> {
+        let (owner, is_own) = self.owner_of_hashes(user);
+        let old = self.list.old_password_of(owner)?;
+        Some(parse_candidate(Some(old.hash), is_own))
+    }
+
+    fn admit(&self, user: &str, age: Age) -> Result<Option<PasswordVersion>, Denial> {
+        let used = match age {
+            Age::Current => self.password_version(user),
+            Age::Old => self.old_password_version(user),
+        };
+        let used = used.ok_or(Denial::EndedPassword)?;
+        if self.list.is_expired(user) {
+            return Err(Denial::UserExpired);
         }
+        if age == Age::Current && self.list.has_unused_password(user) {
+            self.first_logins.add(user, used);
+        }
+        Ok(Some(used))
     }
 
     fn has_users(&self) -> bool {
         self.list.count() > 0
+    }
+}
+
+/// Parses a stored hash. A user whose hash is invalid cannot log in.
+fn parse_candidate(text: Option<&str>, is_own: bool) -> Candidate<'static> {
+    let parsed = text.and_then(|text| PasswordHash::parse(text).ok());
+    Candidate {
+        exists: is_own && parsed.is_some(),
+        hash: Cow::Owned(parsed.unwrap_or_else(PasswordHash::dummy)),
     }
 }
 
@@ -113,15 +199,61 @@ impl UserList for Vec<(String, String, u64)> {
     }
 
     fn hash_of(&self, name: &str) -> Option<&str> {
-        self.hash_at(self.iter().position(|user| user.0 == name)?)
+        Some(&self.iter().find(|user| user.0 == name)?.1)
     }
 
-    fn hash_at(&self, index: usize) -> Option<&str> {
-        Some(&self.get(index)?.1)
+    fn name_at(&self, index: usize) -> Option<&str> {
+        Some(&self.get(index)?.0)
     }
 
     fn generation_of(&self, name: &str) -> UserGeneration {
         let user = self.iter().find(|user| user.0 == name);
         UserGeneration::new(user.map_or(0, |user| user.2))
+    }
+
+    fn date_ms(&self) -> u64 {
+        0
+    }
+
+    fn is_expired(&self, _name: &str) -> bool {
+        false
+    }
+
+    /// Returns the hash of a second row with the name.
+    fn old_password_of(&self, name: &str) -> Option<OldPassword<'_>> {
+        let (_, hash, _) = self.iter().filter(|user| user.0 == name).nth(1)?;
+        Some(OldPassword { hash, until: 1 })
+    }
+
+    fn has_unused_password(&self, _name: &str) -> bool {
+        false
+    }
+
+    fn attributes_of(&self, _name: &str) -> UserAttributes<'_> {
+        UserAttributes::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_name_costs_the_same_hashes_as_a_user() {
+        let old = crate::generate_password().unwrap();
+        let slow = "$2b$04$......................0123456789012345678901234567890";
+        let rows: Vec<(String, String, u64)> =
+            vec![("ada".into(), slow.into(), 0), ("ada".into(), old.hash, 0)];
+        let users = ManagedUsers {
+            list: Arc::new(rows),
+            hasher: RandomState::default(),
+            first_logins: Arc::default(),
+        };
+        for (name, exists) in [("ada", true), ("nobody", false)] {
+            assert!(users.candidate(name).hash.is_slow());
+            let candidate = users.old_candidate(name).unwrap();
+            assert!(!candidate.hash.is_slow());
+            assert_eq!(candidate.verify(old.password.as_bytes()), Ok(exists));
+        }
     }
 }

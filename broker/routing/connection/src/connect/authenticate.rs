@@ -246,13 +246,13 @@ impl ConnectingClient {
             let mut grant = relayed.grant;
             grant.login =
                 access.localize_login_from_other_node(grant.login, grant.username.as_deref());
-            // The relaying node may have checked another version, so it watches for a new password too.
             if let (
                 dunlin_auth::Login::PasswordFile(_) | dunlin_auth::Login::Managed(_),
                 Some(user),
             ) = (grant.login, &grant.username)
             {
-                grant.password_version = access.password_version(user);
+                grant.password_version =
+                    access.localize_password_version(user, grant.password_version);
             }
             request.peer.certificate = relayed.certificate;
             return Ok(grant);
@@ -558,7 +558,9 @@ fn random_client_id(prefix: &str) -> Result<String, Failure> {
 /// Returns the reason under which the metrics count a denial.
 fn denial_reason(denial: &Denial, is_from_plugin: bool) -> DenialReason {
     match denial {
-        Denial::BadCredentials | Denial::BadToken(_) => DenialReason::BadCredentials,
+        Denial::BadCredentials | Denial::BadToken(_) | Denial::EndedPassword => {
+            DenialReason::BadCredentials
+        }
         Denial::Unverified => DenialReason::Unverified,
         Denial::BadMethod => DenialReason::BadMethod,
         Denial::Unavailable(_) if is_from_plugin => DenialReason::Unavailable,
@@ -569,8 +571,11 @@ fn denial_reason(denial: &Denial, is_from_plugin: bool) -> DenialReason {
 
 fn denial_failure(denial: &Denial) -> Failure {
     let reason = match denial {
-        Denial::BadCredentials | Denial::Unverified => ReasonCode::BadUserNameOrPassword,
+        Denial::BadCredentials | Denial::Unverified | Denial::EndedPassword => {
+            ReasonCode::BadUserNameOrPassword
+        }
         Denial::NotAuthorized
+        | Denial::UserExpired
         | Denial::AnonymousDenied
         | Denial::CrossOriginPage
         | Denial::ForwardedByProxy => ReasonCode::NotAuthorized,

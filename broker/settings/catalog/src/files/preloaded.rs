@@ -9,7 +9,7 @@ use std::io;
 use dunlin_entries::Entries;
 
 use super::CatalogFiles;
-use crate::catalog::{Catalog, GENERATION, USER};
+use crate::catalog::{Catalog, USER_PREFIXES};
 use crate::follow::is_successor;
 
 /// Files that were loaded, and whose users were dropped from memory.
@@ -67,16 +67,16 @@ impl PreloadedFiles {
 
 fn without_users(catalog: &Catalog) -> Entries {
     let entries = &catalog.entries;
-    let rows = catalog
-        .positions_without_users()
-        .map(|positions| entries.range(positions));
-    rows.into_iter().flatten().collect()
+    let ranges = catalog.positions_without_users().into_iter();
+    ranges
+        .flat_map(|positions| entries.range(positions))
+        .collect()
 }
 
 /// Returns a digest that is only comparable within one process.
 fn digest_users(catalog: &Catalog) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for prefix in [GENERATION, USER] {
+    for prefix in USER_PREFIXES {
         let entries = &catalog.entries;
         for row in entries.range(entries.positions_within(prefix)) {
             row.hash(&mut hasher);

@@ -64,6 +64,28 @@ fn tenants_deletions_and_sign_ins_have_the_bytes_of_cluster_version_5() {
 }
 
 #[test]
+fn profiles_have_the_bytes_of_cluster_version_7() {
+    let dates = r#","profiles":{"profile/ada":"1,2,"}"#;
+    expect(&file(1, dates, ""), &[("profile/ada", "1,2,")]);
+
+    let all = r#","profiles":{"old-password/ada":"9,OLD","profile/ada":",2,5\tsite=7","unused-password/ada":"1"}"#;
+    let entries = [
+        ("old-password/ada", "9,OLD"),
+        ("profile/ada", ",2,5\tsite=7"),
+        ("unused-password/ada", "1"),
+    ];
+    let text = file(4, all, "");
+    expect(&text, &entries);
+
+    let mut written = Vec::new();
+    write_stored(&read(&mut text.as_bytes()).unwrap(), true, &mut written).unwrap();
+    assert!(String::from_utf8_lossy(&written).contains(r#""format": 5"#));
+    let stored = read_stored(&mut &written[..], Selection::WithoutUsers).unwrap();
+    assert!(stored.has_log);
+    assert_eq!(stored.catalog.profile("ada").expires_at, None);
+}
+
+#[test]
 fn settings_have_the_bytes_of_cluster_version_5() {
     let revision =
         r#"{"version":1,"at":2,"by":"ci","changes":["x"],"settings":{"limits":{"connections":5}}}"#;
@@ -140,8 +162,8 @@ fn invalid_and_newer_files_are_refused() {
         (r#"{"format":1,"document":"HASH"}"#, "line 1 is invalid"),
         (&file(1, "", "").replace("HASH", ""), "line 1 is invalid"),
         (
-            r#"{"format":4,"document":[]}"#,
-            "format 4 needs a newer version of Dunlin",
+            r#"{"format":6,"document":[]}"#,
+            "format 6 needs a newer version of Dunlin",
         ),
     ] {
         let error = read(&mut text.as_bytes()).expect_err("an invalid file");

@@ -12,6 +12,7 @@ use dunlin_catalog::{Catalog, CatalogStore, LocalLog, SharedLog, StoreOptions};
 use dunlin_config::{Config, InvalidConfig, LoadedConfig, StoreKind};
 use dunlin_log::Directory;
 use dunlin_os::blocking::{LocalFuture, in_background};
+use dunlin_time::Clock;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
@@ -101,6 +102,7 @@ pub async fn open(
         access: ManagedAccess::new(pool)?,
         origin: getrandom::u64().map_err(|_| HashError::NoRandomness)?,
         is_failover: loaded.is_failover,
+        clock: Clock::start(),
     });
     Ok(Opened { store, load_error })
 }

@@ -161,7 +161,7 @@ async fn an_unloaded_session_gets_no_message_after_it_has_lost_the_read_permissi
         ..SessionTerms::default()
     });
     // A later change that doesn't affect the rules must not displace them.
-    review.apply_added_users(SessionTerms::default(), &BTreeSet::new());
+    review.apply_to_users(SessionTerms::default(), &BTreeSet::new());
     publish(&router);
     assert_eq!(resume(&router, "ada").await, (true, 1));
     assert_eq!(resume(&router, "bob").await, (true, 0));

@@ -92,6 +92,7 @@ async fn stop_with_second_signal(is_failover: bool) -> Vec<(&'static str, u64)> 
         access: ManagedAccess::new(Arc::new(HashingPool::inline())).unwrap(),
         origin: 1,
         is_failover,
+        clock: Clock::start(),
     });
     let options = StopOptions {
         router: &router,

@@ -82,6 +82,8 @@ impl Object {
         let create_user = |name| Edit::CreateUser {
             name,
             hash: PASSWORD_HASH.into(),
+            profile: Default::default(),
+            now_ms: 0,
         };
         match self.kind {
             ObjectKind::User => create_user(self.name()).apply_to(next),
@@ -95,8 +97,11 @@ impl Object {
                 let names = (0..count).map(|index| format!("{}-{index}", self.name()));
                 let import = Edit::ImportUsers {
                     users: names.map(|name| (name, PASSWORD_HASH.into())).collect(),
+                    profiles: Default::default(),
                     may_replace: false,
+                    keep_old: None,
                     superusers: Default::default(),
+                    now_ms: 0,
                 };
                 import.apply_to(next)
             }

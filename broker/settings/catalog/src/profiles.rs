@@ -1,0 +1,335 @@
+//! What the catalog knows about a user beside its password. All dates are milliseconds since 1970 by the system clock.
+//!
+//! | Entry | Value |
+//! |---|---|
+//! | `profile/NAME` | `CREATED,CHANGED,EXPIRES`, where a missing date is empty, and then the [attributes](UserAttributes) |
+//! | `old-password/NAME` | `UNTIL,HASH` of the earlier password, which works until the end of the overlap |
+//! | `unused-password/NAME` | `1`, from a change of the password with an overlap until the first login with the new one |
+//!
+//! The values are not JSON, because a list of users reads a million of them for one page.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::Peekable;
+
+use dunlin_auth::{OldPassword, PasswordVersion, UserAttributes};
+use dunlin_entries::CommitError;
+
+use crate::catalog::{Catalog, OLD_PASSWORD, PROFILE, PROFILE_PREFIXES, UNUSED_PASSWORD, USER};
+
+/// First cluster version in which the metadata log may have these entries. A node of 0.5.0 would not enforce them.
+pub(crate) const CLUSTER_VERSION: u16 = 7;
+/// Maximum number of attributes of a user.
+pub const MAX_ATTRIBUTES: usize = 16;
+pub const MAX_ATTRIBUTE_NAME_BYTES: usize = 64;
+pub const MAX_ATTRIBUTE_VALUE_BYTES: usize = 256;
+/// Maximum size of the names and values of all attributes of a user.
+pub const MAX_ATTRIBUTES_BYTES: usize = 1_024;
+
+/// Dates and attributes of a user. The default is that of a user from a release before 0.6.0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Profile<'a> {
+    pub created_at: Option<u64>,
+    /// Date at which an operator has last changed the password, the overlap, the attributes or the expiry.
+    pub changed_at: Option<u64>,
+    /// Date from which the user cannot log in.
+    pub expires_at: Option<u64>,
+    pub attributes: UserAttributes<'a>,
+}
+
+/// Change of the attributes and the expiry of a user. The default changes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProfileChange {
+    /// Values by name. `None` removes an attribute.
+    pub attributes: BTreeMap<String, Option<String>>,
+    /// Whether the attributes that `attributes` doesn't name are removed too.
+    pub replaces_attributes: bool,
+    pub expiry: Expiry,
+}
+
+/// Part of a [`ProfileChange`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Expiry {
+    #[default]
+    Unchanged,
+    Never,
+    /// The date may be in the past.
+    At(u64),
+}
+
+/// Reason why a user cannot have some attributes. The message continues the name of the field.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AttributeError {
+    #[error(
+        "a name must have 1 to {MAX_ATTRIBUTE_NAME_BYTES} bytes, without $, =, spaces and control characters"
+    )]
+    Name,
+    #[error(
+        "the value of {0:?} must have at most {MAX_ATTRIBUTE_VALUE_BYTES} bytes, without control characters"
+    )]
+    Value(String),
+    #[error(
+        "a user can have at most {MAX_ATTRIBUTES}, with {MAX_ATTRIBUTES_BYTES} bytes of names and values in total"
+    )]
+    TooLarge,
+}
+
+/// User in a [scan](Catalog::scan_users).
+#[derive(Clone, Copy)]
+pub struct ScannedUser<'a> {
+    pub name: &'a str,
+    pub hash: &'a str,
+    /// See [`Catalog::uses_old_password`].
+    pub uses_old_password: bool,
+    stored_profile: Option<&'a str>,
+}
+
+impl<'a> Profile<'a> {
+    /// Returns whether the user cannot log in at this date.
+    pub fn is_expired(&self, now_ms: u64) -> bool {
+        self.expires_at.is_some_and(|date| date <= now_ms)
+    }
+
+    pub(crate) fn parse(stored: &'a str) -> Option<Self> {
+        let (dates, attributes) = split_profile(stored);
+        let (created_at, rest) = dates.split_once(',')?;
+        let (changed_at, expires_at) = rest.split_once(',')?;
+        let date = |text: &str| match text {
+            "" => Some(None),
+            _ => text.parse::<u64>().ok().map(Some),
+        };
+        Some(Profile {
+            created_at: date(created_at)?,
+            changed_at: date(changed_at)?,
+            expires_at: date(expires_at)?,
+            attributes,
+        })
+    }
+
+    /// Reads the value of an entry, which may be missing. A malformed one counts as expired, because it may have a date.
+    pub(crate) fn read(stored: Option<&'a str>) -> Self {
+        let Some(stored) = stored else {
+            return Profile::default();
+        };
+        Profile::parse(stored).unwrap_or_else(|| Profile {
+            expires_at: Some(0),
+            ..Profile::default()
+        })
+    }
+
+    pub(crate) fn encode(&self) -> String {
+        let dates = [self.created_at, self.changed_at, self.expires_at];
+        let [created, changed, expires] =
+            dates.map(|date| date.map(|date| date.to_string()).unwrap_or_default());
+        format!("{created},{changed},{expires}{}", self.attributes.as_str())
+    }
+}
+
+impl ProfileChange {
+    /// Checks the attributes as those of a new user. An [`Edit`](crate::edit::Edit) checks them again.
+    ///
+    /// # Errors
+    /// A name or value is invalid, or there are too many.
+    pub fn check(&self) -> Result<(), AttributeError> {
+        self.changed_attributes(UserAttributes::default()).map(drop)
+    }
+
+    /// Returns whether this change leaves the attributes and the expiry of `profile` as they are.
+    pub fn keeps(&self, profile: &Profile<'_>) -> bool {
+        let attributes = self.changed_attributes(profile.attributes);
+        self.changed_expiry(profile.expires_at) == profile.expires_at
+            && attributes.is_ok_and(|stored| stored == profile.attributes.as_str())
+    }
+
+    /// Returns about how many bytes of the catalog the profile of a new user takes.
+    pub fn stored_bytes(&self, name: &str) -> usize {
+        const DATES_BYTES: usize = 41;
+        let pairs = self.attributes.iter();
+        let sizes = pairs.filter_map(|(name, value)| Some(name.len() + value.as_ref()?.len() + 2));
+        PROFILE.len() + name.len() + DATES_BYTES + sizes.sum::<usize>()
+    }
+
+    /// Returns the stored form of the attributes after this change.
+    pub(crate) fn changed_attributes(
+        &self,
+        before: UserAttributes<'_>,
+    ) -> Result<String, AttributeError> {
+        let mut all = BTreeMap::<&str, &str>::new();
+        if !self.replaces_attributes {
+            all.extend(before.iter());
+        }
+        for (name, value) in &self.attributes {
+            check_attribute(name, value.as_deref().unwrap_or_default())?;
+            match value {
+                Some(value) => all.insert(name.as_str(), value.as_str()),
+                None => all.remove(name.as_str()),
+            };
+        }
+        let sizes = all.iter().map(|(name, value)| name.len() + value.len());
+        if all.len() > MAX_ATTRIBUTES || sizes.sum::<usize>() > MAX_ATTRIBUTES_BYTES {
+            return Err(AttributeError::TooLarge);
+        }
+        Ok(UserAttributes::encode(&all))
+    }
+
+    pub(crate) fn changed_expiry(&self, before: Option<u64>) -> Option<u64> {
+        match self.expiry {
+            Expiry::Unchanged => before,
+            Expiry::Never => None,
+            Expiry::At(date) => Some(date),
+        }
+    }
+}
+
+impl<'a> ScannedUser<'a> {
+    /// Returns the attributes, which is faster than [`profile`](Self::profile).
+    pub fn attributes(&self) -> UserAttributes<'a> {
+        split_profile(self.stored_profile.unwrap_or_default()).1
+    }
+
+    pub fn profile(&self) -> Profile<'a> {
+        Profile::read(self.stored_profile)
+    }
+}
+
+impl Catalog {
+    /// Returns the profile of a user, or the default if it has none or doesn't exist.
+    pub fn profile(&self, name: &str) -> Profile<'_> {
+        Profile::read(self.entries.get(&format!("{PROFILE}{name}")))
+    }
+
+    /// Returns the earlier password of a user, if its overlap has not ended at this date.
+    pub fn old_password(&self, name: &str, now_ms: u64) -> Option<OldPassword<'_>> {
+        let stored = self.entries.get(&format!("{OLD_PASSWORD}{name}"))?;
+        parse_old_password(stored).filter(|old| old.until > now_ms)
+    }
+
+    /// Returns whether a user has got a password with an overlap, and has not logged in with it yet. This outlasts the
+    /// overlap, so that operators find the devices that have missed it.
+    pub fn uses_old_password(&self, name: &str) -> bool {
+        let key = format!("{UNUSED_PASSWORD}{name}");
+        self.entries.get(&key).is_some()
+    }
+
+    /// Returns whether `used` is the earlier password of a user, even if its overlap has just ended.
+    pub fn is_old_password(&self, name: &str, used: PasswordVersion) -> bool {
+        let old = self.old_password(name, 0);
+        old.is_some_and(|old| PasswordVersion::of_hash(old.hash) == used)
+    }
+
+    /// Returns the users whose names don't sort before `first`, sorted by name. It neither searches nor allocates for
+    /// any of them, so use it to filter many.
+    pub fn scan_users<'a>(
+        &'a self,
+        first: &str,
+    ) -> impl Iterator<Item = ScannedUser<'a>> + Clone + use<'a> {
+        let mut profiles = self.within_from(PROFILE, first).peekable();
+        let mut unused = self.within_from(UNUSED_PASSWORD, first).peekable();
+        self.users_from(first).map(move |(name, hash)| ScannedUser {
+            name,
+            hash,
+            uses_old_password: advance_to(&mut unused, name).is_some(),
+            stored_profile: advance_to(&mut profiles, name),
+        })
+    }
+
+    /// Returns the users of `older` for which a password that works there at this date doesn't work here.
+    pub(crate) fn logins_ended_since<'a>(
+        &'a self,
+        older: &'a Catalog,
+        now_ms: u64,
+    ) -> impl Iterator<Item = &'a str> {
+        let changes = self.entries.changes_since(&older.entries);
+        let names = changes.filter_map(|(key, _)| {
+            let mut prefixes = [OLD_PASSWORD, PROFILE, USER].into_iter();
+            prefixes.find_map(|prefix| key.strip_prefix(prefix))
+        });
+        let names = BTreeSet::from_iter(names);
+        names.into_iter().filter(move |name| {
+            let mut before = older.working_hashes(name, now_ms).into_iter().flatten();
+            before.any(|hash| !self.working_hashes(name, now_ms).contains(&Some(hash)))
+        })
+    }
+
+    /// Removes the dates of users that were set since `older`, for a cluster with nodes that can't read them. Returns
+    /// whether there were any.
+    ///
+    /// # Errors
+    /// A user has got attributes, an expiry or an overlap, which must not get lost.
+    pub(crate) fn forget_dates_since(&mut self, older: &Catalog) -> Result<bool, CommitError> {
+        let mut removals = Vec::new();
+        for (key, value) in self.entries.changes_since(&older.entries) {
+            if value.is_empty() || !PROFILE_PREFIXES.iter().any(|it| key.starts_with(it)) {
+                continue;
+            }
+            let profile = Profile::read(Some(value));
+            let has_only_dates = key.starts_with(PROFILE)
+                && profile.expires_at.is_none()
+                && profile.attributes.is_empty();
+            if !has_only_dates {
+                let cause = "attributes, expiry dates and overlapping passwords of users need a newer release: update all nodes first";
+                return Err(CommitError::Unavailable(cause.into()));
+            }
+            removals.push((key.to_owned(), ""));
+        }
+        let has_any = !removals.is_empty();
+        self.entries.extend(removals);
+        Ok(has_any)
+    }
+
+    /// Returns whether any user has an expiry date.
+    pub(crate) fn has_expiries(&self) -> bool {
+        let mut profiles = self.entries.within(PROFILE);
+        profiles.any(|(_, stored)| Profile::read(Some(stored)).expires_at.is_some())
+    }
+
+    /// Returns the hashes with which a user can log in at this date.
+    fn working_hashes(&self, name: &str, now_ms: u64) -> [Option<&str>; 2] {
+        let current = self.password_hash(name);
+        if current.is_none() || self.profile(name).is_expired(now_ms) {
+            return [None; 2];
+        }
+        let old = self.old_password(name, now_ms);
+        [current, old.map(|old| old.hash)]
+    }
+}
+
+pub(crate) fn parse_old_password(stored: &str) -> Option<OldPassword<'_>> {
+    let (until, hash) = stored.split_once(',')?;
+    let until = until.parse().ok()?;
+    Some(OldPassword { hash, until })
+}
+
+/// Splits a stored profile into its dates and its attributes.
+fn split_profile(stored: &str) -> (&str, UserAttributes<'_>) {
+    let (dates, attributes) = stored.split_at(stored.find('\t').unwrap_or(stored.len()));
+    (dates, UserAttributes::new(attributes))
+}
+
+fn check_attribute(name: &str, value: &str) -> Result<(), AttributeError> {
+    let is_forbidden = |character: char| {
+        matches!(character, '$' | '=') || character.is_whitespace() || character.is_control()
+    };
+    if !(1..=MAX_ATTRIBUTE_NAME_BYTES).contains(&name.len()) || name.contains(is_forbidden) {
+        return Err(AttributeError::Name);
+    }
+    if value.len() > MAX_ATTRIBUTE_VALUE_BYTES || value.contains(char::is_control) {
+        return Err(AttributeError::Value(name.into()));
+    }
+    Ok(())
+}
+
+/// Returns the value of `name` among sorted entries, and skips those before it.
+fn advance_to<'a>(
+    entries: &mut Peekable<impl Iterator<Item = (&'a str, &'a str)>>,
+    name: &str,
+) -> Option<&'a str> {
+    loop {
+        let (other, value) = entries.next_if(|(other, _)| *other <= name)?;
+        if other == name {
+            return Some(value);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
