@@ -20,6 +20,7 @@ curl -H "Authorization: Bearer $TOKEN" http://127.0.0.1:9883/api/v1/clients
 ```
 
 - Each request names the lowest role that its token needs. The roles are `read`, `operate` and `admin`, and each includes the previous ones.
+  A [scoped role](../operate/dashboard.md#scoped-tokens) can only make the requests that name it.
 - A token or person that is limited to a tenant can only make the requests that are marked as open to tenants.
 - A part of a path in braces is a string unless the request describes it. All other parameters belong in the query.
 - Bodies are JSON objects unless a request names another type. An optional field may be missing.
@@ -44,7 +45,7 @@ CHAPTERS = {
     "Users and access rules": ["access", "users", "acl"],
     "Bridges and plugins": ["bridges", "plugins", "rules"],
     "Managed settings": ["settings"],
-    "Sign-in and audit": ["me", "sign-out", "sign-ins", "audit"],
+    "Sign-in and audit": ["me", "sign-out", "sign-ins", "tokens", "audit"],
     "Cluster and nodes": ["cluster", "nodes"],
 }
 # Chapters for the objects of exactly these other chapters.
@@ -105,6 +106,7 @@ def common_parameters(rows: list[Row]) -> list[Row]:
 
 def request(schemas: Schemas, title: str, operation: dict[str, Any], common: list[Row]) -> Section:
     about = re.sub(r"Requires a token with the role (\w+)\.", r"Role: `\1`.", description(operation))
+    about = re.sub(r"(?<=Scoped roles: )[\w, ]+", lambda roles: re.sub(r"\w+", r"`\g<0>`", roles[0]), about)
     if operation.get("x-open-to-tenants"):
         about += " Open to tenants."
     lines = [f"{escape(operation['summary']).removesuffix('.')}. {about}".strip(), ""]

@@ -14,6 +14,7 @@ mod feeds;
 mod https;
 mod logins;
 mod managed_settings;
+mod managed_tokens;
 mod many_sessions;
 mod metrics;
 mod mqtt;

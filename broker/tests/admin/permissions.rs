@@ -7,29 +7,30 @@ use dunlin_testkit::{Daemon, dial};
 
 use crate::tenant_admins::{OPERATOR, header, token};
 
-/// Routes that the callers of tenants may use, each with the lowest role that it needs.
+/// Routes that the callers of tenants may use, each with the lowest role that it needs, and with the scoped roles that may
+/// use it too.
 const OPEN_TO_TENANTS: &str = "
-    read    GET    access
-    admin   POST   access/users/check
+    read    GET    access                     users
+    admin   POST   access/users/check         users
     admin   POST   access/users/export
-    admin   POST   access/users/import
-    read    GET    acl
-    admin   POST   acl
-    admin   DELETE acl/{rule}
+    admin   POST   access/users/import        users
+    read    GET    acl                        users
+    admin   POST   acl                        users
+    admin   DELETE acl/{rule}                 users
     admin   GET    audit
-    read    GET    bans
-    operate POST   bans
-    operate DELETE bans/{kind}/{value}
-    operate DELETE client
-    read    GET    client
+    read    GET    bans                       clients
+    operate POST   bans                       clients
+    operate DELETE bans/{kind}/{value}        clients
+    operate DELETE client                     clients
+    read    GET    client                     clients
     operate POST   client/purge
-    read    GET    clients
-    operate DELETE clients/{id}
-    read    GET    clients/{id}
+    read    GET    clients                    clients
+    operate DELETE clients/{id}               clients
+    read    GET    clients/{id}               clients
     read    GET    drops
-    metrics GET    me
-    read    GET    openapi.json
-    operate POST   publish
+    metrics GET    me                         publish users clients
+    read    GET    openapi.json               publish users clients
+    operate POST   publish                    publish
     read    GET    queues
     admin   DELETE queues/{name}
     read    GET    queues/{name}
@@ -51,15 +52,18 @@ const OPEN_TO_TENANTS: &str = "
     read    GET    streams/{name}/messages
     read    GET    subscriptions
     read    GET    tenants
+    admin   GET    tokens
+    admin   POST   tokens
+    admin   DELETE tokens/{name}
     read    GET    topics
     read    GET    topics/list
     read    GET    topics/tree
     read    GET    topics/values
     read    GET    trace
-    read    GET    users
-    admin   POST   users
-    admin   DELETE users/{name}
-    admin   POST   users/{name}
+    read    GET    users                      users
+    admin   POST   users                      users
+    admin   DELETE users/{name}               users
+    admin   POST   users/{name}               users
 ";
 const CLOSED_TO_TENANTS: &str = "
     read    GET    alarms
@@ -113,14 +117,15 @@ const CLOSED_TO_TENANTS: &str = "
     admin   DELETE tenants/{name}
 ";
 const ROLES: [&str; 4] = ["metrics", "read", "operate", "admin"];
+const SCOPED_ROLES: [&str; 3] = ["publish", "users", "clients"];
 
-/// Returns the role, method and path of each route, and whether it is open to tenants.
-fn expected_routes() -> Vec<([&'static str; 3], bool)> {
+/// Returns the role, method and path of each route, its scoped roles, and whether it is open to tenants.
+fn expected_routes() -> Vec<([&'static str; 3], Vec<&'static str>, bool)> {
     let mut routes = Vec::new();
     for (table, is_open) in [(OPEN_TO_TENANTS, true), (CLOSED_TO_TENANTS, false)] {
         for line in table.trim().lines() {
             let words = Vec::from_iter(line.split_whitespace());
-            routes.push(([words[0], words[1], words[2]], is_open));
+            routes.push(([words[0], words[1], words[2]], words[3..].to_vec(), is_open));
         }
     }
     routes
@@ -158,6 +163,15 @@ fn start() -> Daemon {
     for role in &ROLES[1..] {
         tokens.push(token(&format!("acme-{role}"), role, Some("acme")));
     }
+    for role in SCOPED_ROLES {
+        for (prefix, tenant) in [("", None), ("acme-", Some("acme"))] {
+            let mut entry = token(&format!("{prefix}{role}"), role, tenant);
+            if role != "clients" {
+                entry = entry.replace(" }", ", topics = ['#', '$tenant/acme/#'] }");
+            }
+            tokens.push(entry);
+        }
+    }
     Daemon::with(&format!(
         "tenants = [{{ name = 'acme' }}]\nadmin.address = '127.0.0.1:0'\nadmin.tokens = [{}]\n",
         tokens.join(", ")
@@ -180,8 +194,12 @@ fn the_tables_agree_with_the_openapi_description() {
     }
     let expected = expected_routes()
         .into_iter()
-        .map(|([role, method, path], is_open)| {
-            format!("{method} /api/v1/{path} {is_open} Requires a token with the role {role}.")
+        .map(|([role, method, path], scoped, is_open)| {
+            let mut about = format!("Requires a token with the role {role}.");
+            if !scoped.is_empty() {
+                about += &format!(" Scoped roles: {}.", scoped.join(", "));
+            }
+            format!("{method} /api/v1/{path} {is_open} {about}")
         });
     let differences = &described ^ &BTreeSet::from_iter(expected);
     assert!(differences.is_empty(), "{differences:#?}");
@@ -190,7 +208,7 @@ fn the_tables_agree_with_the_openapi_description() {
 #[test]
 fn every_route_admits_exactly_its_callers() {
     let broker = start();
-    for ([needed, method, path], is_open) in expected_routes() {
+    for ([needed, method, path], scoped, is_open) in expected_routes() {
         let path = example(path);
         assert_eq!(status(&broker, "", method, &path), 401, "{method} {path}");
         let expect = |caller: &str, is_allowed: bool| {
@@ -207,5 +225,22 @@ fn every_route_admits_exactly_its_callers() {
                 expect(&format!("acme-{role}"), has_role && is_open);
             }
         }
+        for role in SCOPED_ROLES {
+            let has_role = scoped.contains(&role);
+            expect(role, has_role);
+            expect(&format!("acme-{role}"), has_role && is_open);
+        }
+    }
+}
+
+#[test]
+fn metrics_are_closed_to_scoped_roles_and_tenants() {
+    let broker = start();
+    let status = |caller| broker.http_with("GET", "/metrics", &header(caller), "").0;
+    for caller in ROLES {
+        assert_eq!(status(caller), 200, "{caller}");
+    }
+    for caller in SCOPED_ROLES.into_iter().chain(["acme-admin"]) {
+        assert_eq!(status(caller), 403, "{caller}");
     }
 }

@@ -61,6 +61,7 @@ mod stored_catalog;
 mod suspended;
 mod tenant_admins;
 mod tenants;
+mod tokens;
 mod topics;
 mod trust;
 mod users;

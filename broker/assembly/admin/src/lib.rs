@@ -8,7 +8,7 @@
 //!                                        access  └─▶ api      /api/v1/...
 //!                                        checks
 //!  api          table of routes, OpenAPI, requests to all nodes
-//!  access  clients  topics  messages  feeds  explain  rules  overview  cluster  operations  settings  metrics     handlers by topic
+//!  access  clients  topics  messages  feeds  explain  rules  overview  cluster  operations  settings  tokens  metrics     handlers by topic
 //!  exchange     copies the history and the audit trail between nodes
 //!  route  call  operations bound to handlers, and the requests that match them
 //!  bridge_state state and queue of each bridge and webhook
@@ -62,6 +62,7 @@ mod settings;
 mod sign_in;
 mod tenant_scope;
 mod tenant_state;
+mod tokens;
 mod topics;
 mod verdicts;
 

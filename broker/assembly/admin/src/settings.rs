@@ -12,6 +12,7 @@ mod objects;
 mod parsed_edit;
 mod plugin_warnings;
 pub mod status;
+pub mod tokens;
 pub mod uploads;
 
 use dunlin_config::managed::ManagedSettings;

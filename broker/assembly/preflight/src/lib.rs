@@ -8,7 +8,7 @@ use std::cell::RefCell;
 
 use dunlin_auth::AccessPolicy;
 use dunlin_bridge_runner::BridgeError;
-use dunlin_config::Config;
+use dunlin_config::{Config, InvalidConfig};
 use dunlin_listeners::{
     AccessFiles, AdminTlsError, ListenerError, Listeners, check_listeners, load_admin_tls,
 };
@@ -25,6 +25,8 @@ pub enum SetupError {
     Listener(#[from] ListenerError),
     #[error(transparent)]
     AdminTls(#[from] AdminTlsError),
+    #[error(transparent)]
+    AdminToken(InvalidConfig),
     #[error(transparent)]
     Bridge(#[from] BridgeError),
     #[error(transparent)]
@@ -91,6 +93,8 @@ pub fn check_loaded_files(
 ) -> Result<Vec<AccessPolicy>, SetupError> {
     let policies = check_listeners(config, plugins, files)?;
     load_admin_tls(config)?;
+    let tokens = config.admin.check_token_files();
+    tokens.map_err(SetupError::AdminToken)?;
     dunlin_bridge_runner::prepare(config, plugins, files, 0, None)?;
     Collector::from_config(&config.opentelemetry)?;
     Ok(policies)

@@ -32,10 +32,12 @@ pub mod overview;
 pub mod parameter;
 mod request;
 pub mod rules;
+pub mod scopes;
 pub mod scrub;
 pub mod settings;
 pub mod sign_in;
 pub mod tenants;
+pub mod tokens;
 pub mod topics;
 pub mod user_transfer;
 

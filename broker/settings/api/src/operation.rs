@@ -31,7 +31,7 @@ pub struct Contract {
     pub path: &'static str,
     /// One-line description for `openapi.json`.
     pub about: &'static str,
-    /// Minimum role of the caller.
+    /// Minimum role of the caller. [`scopes`](crate::scopes) lists the operations of the scoped roles.
     pub role: Role,
     /// Whether callers that are limited to a tenant are admitted. The handler must keep them from the data of others.
     pub is_open_to_tenants: bool,

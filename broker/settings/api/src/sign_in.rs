@@ -26,7 +26,7 @@ responses! {
     pub struct Me {
         /// Name of the person or token.
         pub name: Option<String>,
-        /// `metrics`, `read`, `operate` or `admin`.
+        /// `metrics`, `read`, `operate` or `admin`, or one of the scoped roles `publish`, `users` and `clients`.
         pub role: String,
         /// Tenant to which the caller is limited.
         pub tenant: Option<String>,

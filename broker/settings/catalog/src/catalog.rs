@@ -21,6 +21,7 @@ pub(crate) const TENANT: &str = "tenant/";
 pub(crate) const TENANT_USER: &str = "tenant-user/";
 pub(crate) const SETTINGS: &str = "settings/";
 pub(crate) const SIGN_IN: &str = "sign-in/";
+pub(crate) const TOKEN: &str = "token/";
 pub(crate) const BAN: &str = "ban/";
 pub(crate) const BAN_REMOVALS: &str = "ban-removals";
 pub(crate) const BRIDGE_ID: &str = "bridge-id/";
@@ -75,6 +76,7 @@ pub enum Kind {
     Tenant,
     Settings,
     SignIn,
+    Token,
     Ban,
     BridgeId,
     Unknown,
@@ -107,6 +109,7 @@ impl Kind {
             TENANT | TENANT_USER => Kind::Tenant,
             SETTINGS => Kind::Settings,
             SIGN_IN => Kind::SignIn,
+            TOKEN => Kind::Token,
             BAN | BAN_REMOVALS => Kind::Ban,
             BRIDGE_ID => Kind::BridgeId,
             _ => Kind::Unknown,
@@ -120,7 +123,7 @@ impl Kind {
 
     /// Whether such records are independent of the users, rules, queues and settings.
     pub(crate) fn is_apart_from_users(self) -> bool {
-        matches!(self, Kind::Ban | Kind::SignIn | Kind::BridgeId)
+        matches!(self, Kind::Ban | Kind::SignIn | Kind::Token | Kind::BridgeId)
     }
 
     /// Whether each user can have such a record.

@@ -21,6 +21,7 @@ use crate::profiles::{Profile, parse_old_password};
 use crate::rules::parse_rule;
 use crate::settings::Revision;
 use crate::sign_ins::SignIn;
+use crate::tokens::TokenRecord;
 
 impl Catalog {
     /// Returns the invalid records.
@@ -67,6 +68,7 @@ impl Catalog {
             Kind::Head => parse::<Head>(key, value).map(drop),
             Kind::Deletion => parse::<u64>(key, value).map(drop),
             Kind::SignIn => parse::<SignIn>(key, value).map(drop),
+            Kind::Token => parse::<TokenRecord>(key, value).map(drop),
             Kind::Ban if key == BAN_REMOVALS => parse::<Removals>(key, value).map(drop),
             Kind::Ban => self.check_pieces::<(String, StoredBan)>(key),
             Kind::BridgeId => parse::<String>(key, value).map(drop),

@@ -20,6 +20,7 @@ use crate::rules::RuleRecord;
 use crate::settings::SettingsHistory;
 use crate::sign_ins::SignIns;
 use crate::tenants::TenantRecord;
+use crate::tokens::TokenRecord;
 
 /// Version of the file format.
 const FORMAT: u32 = 1;
@@ -80,13 +81,15 @@ pub(crate) fn write_stored(
     )?)
 }
 
-/// Writes the file for a backup. It has no sign-ins, so that a restore cannot undo a sign-out.
+/// Writes the file for a backup. It has no sign-ins, so that a restore cannot undo a sign-out. It has only the
+/// digests of admin tokens, even if the catalog is still that of release 0.5.0.
 ///
 /// # Errors
 /// `out` fails.
 pub fn write_for_backup(catalog: &Catalog, out: &mut dyn Write) -> io::Result<()> {
     let mut catalog = catalog.clone();
     catalog.set_sign_ins(&SignIns::default());
+    catalog.hash_admin_tokens();
     write(&catalog, out)
 }
 
@@ -158,6 +161,8 @@ struct Document<U, G, P> {
     #[serde(default, skip_serializing_if = "is_default")]
     sign_ins: SignIns,
     #[serde(default, skip_serializing_if = "is_default")]
+    tokens: BTreeMap<String, TokenRecord>,
+    #[serde(default, skip_serializing_if = "is_default")]
     bans: Bans,
     #[serde(default, skip_serializing_if = "is_default")]
     bridge_ids: BTreeMap<String, String>,
@@ -206,6 +211,7 @@ impl Document<Users, Generations, Profiles> {
                 .collect(),
             settings: catalog.settings(),
             sign_ins: catalog.sign_ins(),
+            tokens: catalog.tokens(),
             bans: Bans {
                 active: catalog.bans_by_name(),
                 removals: catalog.ban_removals(),
@@ -261,6 +267,9 @@ impl<U, G, P> Document<U, G, P> {
         catalog.set_tenants(self.tenants.clone());
         catalog.set_settings(&self.settings);
         catalog.set_sign_ins(&self.sign_ins);
+        for (name, token) in &self.tokens {
+            catalog.set_token(name, token);
+        }
         catalog.entries.extend(&self.other);
         catalog
     }

@@ -1,5 +1,5 @@
-//! The catalog: users, access rules, bans, queues, streams, sign-ins and settings that operators change while the broker
-//! runs, and the client IDs of bridges. Tenants, tokens and plugins are settings. Decision 094 explains the design.
+//! The catalog: users, access rules, bans, queues, streams, tokens, sign-ins and settings that operators change while the broker
+//! runs, and the client IDs of bridges. Tenants and plugins are settings. Decision 094 explains the design.
 //!
 //! ```text
 //!  Edit ── apply ──▶ next Catalog ── differences ──▶ Raft log, or the local log of a single broker
@@ -24,7 +24,7 @@
 //!  settings                              versions of the managed settings
 //!  objects                               queues, streams and rules as in a file, and their changes
 //!  users rules feeds tenants             records
-//!  profiles bans sign_ins bridge_ids
+//!  profiles bans sign_ins tokens bridge_ids
 //!  catalog  error                        versions and kinds of records
 //!  observed                              a value for whose changes tasks can wait
 //! ```
@@ -53,6 +53,7 @@ pub mod sign_ins;
 mod store;
 pub mod superusers;
 pub mod tenants;
+pub mod tokens;
 mod user_changes;
 mod users;
 mod waiter;

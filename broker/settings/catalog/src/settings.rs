@@ -158,6 +158,27 @@ impl Catalog {
         self.replace_within(SETTINGS, entries.collect());
     }
 
+    /// Replaces the admin tokens in all versions of the settings with their digests. Returns whether there were any.
+    pub fn hash_admin_tokens(&mut self) -> bool {
+        let stored = self.settings();
+        let mut history = stored.clone();
+        for revision in &mut history.0 {
+            match revision.settings.with_hashed_tokens() {
+                Ok(hashed) => revision.settings = hashed,
+                Err(error) => tracing::warn!(
+                    version = revision.version,
+                    %error,
+                    "cannot hash the admin tokens of the managed settings, keeping their text"
+                ),
+            }
+        }
+        let has_changed = history != stored;
+        if has_changed {
+            self.set_settings(&history);
+        }
+        has_changed
+    }
+
     fn revision(&self, prefix: &str) -> Option<Revision> {
         serde_json::from_str(&self.join_pieces(prefix)).ok()
     }
@@ -197,6 +218,25 @@ mod tests {
         }
         let lacking = Vec::from_iter(history.0.iter().map(Revision::lacks_object_changes));
         assert_eq!(lacking, [true, false, false, true]);
+    }
+
+    #[test]
+    fn tokens_of_all_versions_are_hashed_once_and_in_each_backup() {
+        let mut history = SettingsHistory::default();
+        for token in ["hidden-0123456789", "hidden-9876543210"] {
+            let tokens = json!([{ "name": "ci", "token": token }]);
+            push(&mut history, json!({ "admin": { "tokens": tokens } }));
+        }
+        let mut catalog = Catalog::default();
+        catalog.set_settings(&history);
+        let mut backup = Vec::new();
+        crate::json::write_for_backup(&catalog, &mut backup).unwrap();
+        assert!(!String::from_utf8(backup).unwrap().contains("hidden"));
+
+        assert!(catalog.hash_admin_tokens());
+        assert!(!catalog.hash_admin_tokens());
+        assert!(!to_json(&catalog.settings()).contains("hidden"));
+        assert_eq!(catalog.settings().version(), 2);
     }
 
     #[test]

@@ -100,8 +100,12 @@ impl SettingsProgress {
             return;
         };
         let was_outdated = self.is_outdated();
+        // Hashing the tokens of release 0.5.0 has no effect on clients.
+        let hashed = self.wanted().with_hashed_tokens();
+        let is_equivalent = hashed.is_ok_and(|hashed| hashed == settings);
         self.0.modify(|state| {
-            state.was_checked = !was_outdated && state.checked.contains(&settings);
+            let is_known = is_equivalent || state.checked.contains(&settings);
+            state.was_checked = !was_outdated && is_known;
             state.checked.retain(|checked| *checked != settings);
             state.is_pending = state.running != settings;
             state.wanted = settings;
@@ -118,6 +122,18 @@ mod tests {
         serde_json::json!({ "limits": { "connections": connections } })
             .try_into()
             .expect("valid settings")
+    }
+
+    #[test]
+    fn hashing_the_stored_tokens_refuses_no_client() {
+        let tokens = serde_json::json!([{ "name": "ci", "token": "0123456789abcdef" }]);
+        let values = serde_json::json!({ "admin": { "tokens": tokens } });
+        let stored = ManagedSettings::try_from(values).expect("valid settings");
+        let progress = SettingsProgress::default();
+        progress.set_wanted(Some(stored.clone()));
+        progress.set_running(stored.clone());
+        progress.set_wanted(stored.with_hashed_tokens().ok());
+        assert!(progress.is_pending() && !progress.is_outdated());
     }
 
     #[test]

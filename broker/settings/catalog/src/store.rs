@@ -235,6 +235,12 @@ impl CatalogStore {
         log.is_none_or(|log| log.has_cluster_version(profiles::CLUSTER_VERSION))
     }
 
+    /// Returns whether all nodes can read managed tokens, and hashed or scoped tokens in the settings.
+    pub fn supports_tokens(&self) -> bool {
+        let log = self.shared.as_ref();
+        log.is_none_or(|log| log.has_cluster_version(crate::tokens::CLUSTER_VERSION))
+    }
+
     /// Checks that the cluster could commit a change now.
     ///
     /// # Errors

@@ -9,6 +9,7 @@
 //!  destinations          secrets that a change would send to a new host
 //!  changes  confinement  differences for display · files, variables and hosts that settings may name
 //!  secrets  text  files  masks · TOML · references to files
+//!  tokens                admin tokens as digests
 //!  rollback              earlier settings without the access that was removed since
 //!  settings              the values, and their edits
 //!  index  key  scope     lookups · names of values · which of them can be managed
@@ -28,6 +29,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 mod text;
+mod tokens;
 
 pub use confinement::is_url_allowed;
 pub use files::{UPLOAD_PREFIX, for_each_file};

@@ -27,6 +27,7 @@ pub fn referenced_files(config: &Config) -> Vec<PathBuf> {
         files.extend([tls.certificate.clone(), tls.key.clone()]);
         files.extend(tls.intermediates.iter().cloned());
     }
+    files.extend(config.admin.token_files().map(PathBuf::from));
     files.extend(
         config
             .admin

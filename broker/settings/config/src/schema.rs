@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!  address  digest  freeform
-//!  quantity  versions                      types of values
+//!  quantity  timestamp  versions           types of values
 //!  declare                                 section! and choices!
 //!  collection  scalar                      texts, numbers, lists and optional values
 //!  setting                                 conversion between untyped and typed values
@@ -35,5 +35,6 @@ mod secrecy;
 pub(crate) mod secret_source;
 pub(crate) mod setting;
 pub mod text_file;
+pub(crate) mod timestamp;
 pub mod tree;
 pub(crate) mod versions;

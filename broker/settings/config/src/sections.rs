@@ -3,6 +3,7 @@
 pub mod access;
 pub mod admin;
 pub mod admin_role;
+pub mod admin_token;
 pub mod audit;
 pub mod backup;
 pub mod bans;

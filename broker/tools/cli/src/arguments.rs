@@ -24,6 +24,7 @@ mod template;
 mod tenants;
 #[cfg(test)]
 mod tests;
+mod tokens;
 
 use std::path::PathBuf;
 
@@ -62,6 +63,7 @@ pub use self::service::ServiceCommand;
 pub use self::sign_ins::SignInsCommand;
 pub use self::template::{ResultKind, SampleOptions, TemplateCommand, TemplateTest};
 pub use self::tenants::TenantsCommand;
+pub use self::tokens::TokensCommand;
 use dunlin_process::version;
 
 /// Command line of `dunlin`.
@@ -117,6 +119,9 @@ pub enum Command {
     /// List, add and delete bans of client IDs, users and addresses
     #[command(subcommand)]
     Bans(BansCommand),
+    /// Create, list and revoke tokens for the API
+    #[command(subcommand)]
+    Tokens(TokensCommand),
     /// List the people who are signed in through OpenID Connect, and sign them out
     #[command(subcommand)]
     SignIns(SignInsCommand),

@@ -40,6 +40,7 @@ pub(crate) mod store;
 mod table;
 pub(crate) mod template;
 pub(crate) mod tenants;
+pub(crate) mod tokens;
 pub(crate) mod top;
 pub(crate) mod topics;
 pub(crate) mod users;

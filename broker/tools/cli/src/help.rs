@@ -52,6 +52,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "users",
             "acl",
             "bans",
+            "tokens",
             "sign-ins",
             "tenants",
             "queues",

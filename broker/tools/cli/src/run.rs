@@ -6,8 +6,8 @@ use dunlin_config::ConfigRequest;
 use crate::arguments::{Command, hide_token};
 use crate::commands::{
     audit, backup, bans, bridges, bug_report, check, cluster, config, drops, feeds, history,
-    import, live, operator, passwd, plugin, restore, sign_ins, store, template, tenants, top,
-    topics, users,
+    import, live, operator, passwd, plugin, restore, sign_ins, store, template, tenants, tokens,
+    top, topics, users,
 };
 use crate::error::{Error, format_err};
 use crate::help;
@@ -67,6 +67,7 @@ pub fn run<E: std::error::Error + 'static>(
         Command::Users(command) => users::users(&command),
         Command::Acl(command) => operator::access::acl(&command),
         Command::Bans(command) => bans::bans(command),
+        Command::Tokens(command) => tokens::tokens(command),
         Command::SignIns(command) => sign_ins::sign_ins(command),
         Command::Tenants(command) => tenants::tenants(&command),
         Command::Template(command) => template::template(&command),

@@ -3,9 +3,9 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use dunlin_api::ErrorCode;
 use dunlin_api::operation::AnsweredBy;
 use dunlin_api::parameter::ParameterType;
+use dunlin_api::{ErrorCode, scopes};
 use dunlin_audit::notes;
 use hyper::body::{Body as _, Incoming};
 use hyper::http::request::Parts;
@@ -16,9 +16,10 @@ use super::table::ROUTES;
 use crate::audit::requests::AuditedRequest;
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::guard::Caller;
+use crate::http::guard::{Caller, Refusal};
 use crate::http::query;
 use crate::http::reply::{self, Answer, Reply};
+use crate::peers::identity;
 use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
@@ -29,24 +30,25 @@ use crate::tenant_scope::shares::Slots;
 static TENANT_CHANGES: Slots = Slots::new("unfinished changes", 64);
 
 /// Handles a request below `/api/v1/` whose caller is known. Checks whether the caller's role allows it.
-pub async fn handle(admin: Rc<Admin>, caller: Caller, request: Request<Incoming>) -> Reply {
+pub async fn handle(admin: Rc<Admin>, mut caller: Caller, request: Request<Incoming>) -> Reply {
+    identity::read_topics(&mut caller, request.headers());
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
-    let ticks = admin.router.ticks().clone();
-    let reply = async {
-        handle_request(admin, caller, request)
-            .await
-            .unwrap_or_else(|refusal| refusal)
-    };
     if is_read {
-        return reply.await;
+        let reply = handle_request(admin.clone(), caller.clone(), request);
+        return tokio::select! {
+            biased;
+            reply = reply => reply.unwrap_or_else(|refusal| refusal),
+            () = admin.tokens.wait_for_revocation(&caller) => Refusal::Token.reply(),
+        };
     }
+    let ticks = admin.router.ticks().clone();
     // Requests that change something run in a separate task, so that they are completed and logged even if the API
     // client disconnects.
     let change = async move {
         ticks.note_activity();
-        let reply = reply.await;
+        let reply = handle_request(admin, caller, request).await;
         ticks.note_activity();
-        reply
+        reply.unwrap_or_else(|refusal| refusal)
     };
     let reply = spawn_local(change).await;
     reply.unwrap_or_else(|error| reply::error(ErrorCode::Internal, &error.to_string()))
@@ -125,10 +127,16 @@ async fn check_and_respond(
 /// Checks whether the caller's role allows a route.
 pub(crate) fn check_role(caller: &Caller, route: &Route) -> Answer<()> {
     tenant_scope::check_route(caller, route.contract.is_open_to_tenants)?;
-    if caller.role >= route.role() {
+    if caller.role.includes(route.role()) {
         return Ok(());
     }
-    let (role, needed) = (caller.role.as_str(), route.role().as_str());
+    let role = caller.role.as_str();
+    let mut roles = scopes::roles_for(&route.contract);
+    if roles.contains(&role) {
+        return Ok(());
+    }
+    roles.insert(0, route.role().as_str());
+    let needed = roles.join(" or ");
     let what = format!(
         "this request needs a token with the role {needed}, but this one has the role {role}"
     );

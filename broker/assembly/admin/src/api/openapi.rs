@@ -46,7 +46,7 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let status = route.content.map_or("204", |_| "200");
     let mut operation = json!({
         "summary": route.contract.about,
-        "description": format!("Requires a token with the role {}.", route.role().as_str()),
+        "description": describe_roles(route),
         "x-open-to-tenants": route.contract.is_open_to_tenants,
         "parameters": parameters.collect::<Vec<_>>(),
         "responses": {
@@ -80,6 +80,15 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         operation["requestBody"] = json!({ "required": true, "content": json_of(body) });
     }
     operation
+}
+
+fn describe_roles(route: &Route) -> String {
+    let mut text = format!("Requires a token with the role {}.", route.role().as_str());
+    let scoped = dunlin_api::scopes::roles_for(&route.contract);
+    if !scoped.is_empty() {
+        text += &format!(" Scoped roles: {}.", scoped.join(", "));
+    }
+    text
 }
 
 /// Makes the schema of a struct forbid additional fields, and removes details that only apply to the Rust type: the

@@ -231,6 +231,7 @@ fn data_and_callers() -> Vec<Route> {
     use crate::metrics::stats;
     use crate::operations::{backup, scrub};
     use crate::sign_in::current;
+    use crate::tokens;
     vec![
         plain(api::operations::BACKUP, backup::backup),
         merged(api::scrub::STATUS, scrub::status, scrub::merge),
@@ -242,6 +243,9 @@ fn data_and_callers() -> Vec<Route> {
         json(api::sign_in::SIGN_OUT, current::sign_out),
         plain(api::sign_in::LIST, current::list),
         plain(api::sign_in::END, current::end),
+        plain(api::tokens::LIST, tokens::list),
+        json(api::tokens::CREATE, tokens::create),
+        plain(api::tokens::DELETE, tokens::delete),
         plain(api::operations::OPENAPI, describe),
     ]
 }

@@ -119,6 +119,7 @@ impl Admin {
     /// Stores a reloaded configuration and updates the accepted tokens.
     pub fn set_configuration(&self, loaded: &LoadedConfig) {
         self.mqtt_endpoint.set_limits(&loaded.config);
+        self.tokens.forget_files();
         self.update_tokens(loaded);
         let history_bytes = loaded.config.admin.topic_history_bytes;
         self.topic_history.set_budget(history_bytes.0);

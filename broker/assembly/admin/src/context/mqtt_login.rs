@@ -16,7 +16,7 @@ use dunlin_topic::tenant;
 use hyper::StatusCode;
 use parking_lot::Mutex;
 
-use crate::http::credentials::{Credentials, Identity};
+use crate::http::credentials::{Credentials, Identity, TokenKind};
 use crate::oidc::secrets::digest;
 
 /// Name of a login in the audit trail.
@@ -140,10 +140,11 @@ pub fn revoked_users(before: &Credentials, now: &Credentials) -> BTreeSet<String
 /// Returns the MQTT user name for a token. The suffixes keep people apart from their namesakes, and keep `ops@acme` from
 /// being taken for a device's user.
 fn user_name(digest: &str, owner: &Identity) -> String {
-    match (owner.expires_at, &owner.tenant) {
-        (Some(_), _) => format!("{} (sign-in {digest:.8})", owner.name),
-        (None, Some(tenant)) => format!("{} (tenant {tenant})", owner.name),
-        (None, None) => owner.name.clone(),
+    match (owner.kind, &owner.tenant) {
+        (TokenKind::Person, _) => format!("{} (sign-in {digest:.8})", owner.name),
+        (TokenKind::Managed, _) => format!("{} (token {digest:.8})", owner.name),
+        (TokenKind::Configured, Some(tenant)) => format!("{} (tenant {tenant})", owner.name),
+        (TokenKind::Configured, None) => owner.name.clone(),
     }
 }
 
@@ -152,7 +153,9 @@ fn user_name(digest: &str, owner: &Identity) -> String {
 /// queue in the dashboard can't take its jobs.
 fn rules(owner: &Identity) -> Option<GrantedRules> {
     let permission = match owner.role {
-        AdminRole::Metrics => return None,
+        AdminRole::Publish | AdminRole::Users | AdminRole::Clients | AdminRole::Metrics => {
+            return None;
+        }
         AdminRole::Read => Permission::Read,
         AdminRole::Operate | AdminRole::Admin => Permission::ReadWrite,
     };
@@ -169,4 +172,24 @@ fn rules(owner: &Identity) -> Option<GrantedRules> {
         ]),
     };
     rules.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scoped_roles_cannot_connect() {
+        for role in [AdminRole::Publish, AdminRole::Users, AdminRole::Clients] {
+            let owner = Identity {
+                kind: TokenKind::Managed,
+                name: "backend".into(),
+                role,
+                tenant: None,
+                topics: Some(Arc::from(["#".to_owned()])),
+                expires_at: None,
+            };
+            assert!(rules(&owner).is_none(), "{role:?}");
+        }
+    }
 }

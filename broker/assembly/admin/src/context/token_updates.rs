@@ -1,4 +1,4 @@
-//! Keeps the accepted tokens in line with the settings and the sign-ins.
+//! Keeps the accepted tokens in line with the settings, the managed tokens and the sign-ins.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -36,9 +36,12 @@ impl Admin {
                     .map(|(key, _)| key.name().to_owned()),
             );
         }
-        let sign_ins = self.catalog.current().sign_ins();
+        let catalog = self.catalog.current();
+        let sign_ins = catalog.sign_ins();
+        let records = catalog.tokens().into_iter();
         let sources = TokenSources {
             tokens: with_part("admin.tokens").all_tokens(),
+            managed: Vec::from_iter(records.filter_map(|(name, it)| it.to_admin_token(&name))),
             oidc: with_part("admin.oidc").oidc,
             sign_ins: &sign_ins,
             tenants,

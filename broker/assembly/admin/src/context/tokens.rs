@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dunlin_catalog::sign_ins::SignIns;
-use dunlin_config::{AdminRole, AdminToken, Config, OidcConfig, Secret, StoreKind};
+use dunlin_config::{AdminRole, AdminToken, Config, OidcConfig, Secret, StoreKind, TokenSecret};
 use dunlin_process::local_token::LocalToken;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::open_metrics;
-use crate::http::credentials::Credentials;
+use crate::http::credentials::{Credentials, Identity, TokenKind};
 use crate::http::guard::{Caller, Refusal};
 use crate::http::reply::Answer;
 use crate::oidc::provider::Provider;
@@ -22,12 +22,14 @@ use crate::oidc::secrets::{digest, random};
 /// Name of the token created by the broker, as shown in the log.
 const CREATED_TOKEN: &str = "admin";
 
-/// Interval at which the token of an open request is checked for its expiry.
+/// Longest time between two checks of an open request's token. The clock may be set, and the provider's keys may change.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Settings that decide which tokens are accepted.
 pub(super) struct TokenSources<'a> {
     pub tokens: Vec<AdminToken>,
+    /// Tokens that were created through the API.
+    pub managed: Vec<AdminToken>,
     pub oidc: Option<OidcConfig>,
     pub sign_ins: &'a SignIns,
     pub tenants: BTreeSet<String>,
@@ -41,6 +43,8 @@ pub struct AdminTokens {
     /// Admin token that the broker has created, unless a token with full access is configured. It is also contained in
     /// `accepted`.
     created: RefCell<Option<LocalToken>>,
+    /// Tokens of the settings as they were written, and with the contents of their files.
+    configured: RefCell<(Vec<AdminToken>, Vec<AdminToken>)>,
     /// Address that the admin server listens on; `None` if it is off.
     address: Option<SocketAddr>,
     /// Whether callers on this machine may read `/metrics` without a token; `None` before the first update.
@@ -60,6 +64,7 @@ impl AdminTokens {
         AdminTokens {
             accepted: RefCell::default(),
             created: RefCell::default(),
+            configured: RefCell::default(),
             address,
             has_open_metrics: Cell::default(),
             link: RefCell::default(),
@@ -80,14 +85,19 @@ impl AdminTokens {
     /// Returns whether the sender of an earlier request still has the same access. The token of a request that another
     /// node has relayed is checked by that node instead.
     pub fn still_admit(&self, caller: &Caller) -> bool {
-        let accepted = self.accepted();
-        match &caller.token {
-            _ if caller.is_node => true,
-            Some(token) => accepted
-                .identify(token.reveal())
-                .is_ok_and(|owner| owner.role == caller.role && owner.tenant == caller.tenant),
-            None => false,
-        }
+        caller.is_node || self.owner_of(caller).is_ok()
+    }
+
+    /// Returns the owner of the token that a caller has sent to this node, unless it has lost or changed its access.
+    pub(crate) fn owner_of(&self, caller: &Caller) -> Answer<Identity> {
+        let token = caller.token.as_ref();
+        let owner = token.and_then(|token| self.accepted().identify(token.reveal()).ok());
+        let is_same = |owner: &Identity| {
+            owner.role == caller.role
+                && owner.tenant == caller.tenant
+                && owner.topics == caller.topics
+        };
+        owner.filter(is_same).ok_or_else(|| Refusal::Token.reply())
     }
 
     /// Refuses a caller whose token is no longer [admitted](Self::still_admit).
@@ -101,8 +111,17 @@ impl AdminTokens {
 
     /// Waits until the caller's token expires, is removed or changes.
     pub async fn wait_for_revocation(&self, caller: &Caller) {
-        while self.still_admit(caller) {
-            let _ = timeout(EXPIRY_INTERVAL, self.changed.notified()).await;
+        if caller.is_node {
+            return std::future::pending().await;
+        }
+        loop {
+            let Ok(owner) = self.owner_of(caller) else {
+                return;
+            };
+            // An access token of the provider stays valid for some seconds after its end.
+            let time_left = owner.time_left().filter(|left| !left.is_zero());
+            let wait = time_left.map_or(EXPIRY_INTERVAL, |left| left.min(EXPIRY_INTERVAL));
+            let _ = timeout(wait, self.changed.notified()).await;
         }
     }
 
@@ -133,8 +152,9 @@ impl AdminTokens {
     /// configuration has none with full access, because commands on the broker's machine can't read managed tokens.
     pub(super) fn update(&self, local: &Config, sources: TokenSources<'_>) -> Arc<Credentials> {
         let before = self.accepted();
-        let mut tokens = sources.tokens;
-        let has_logins = sources.has_logins || !tokens.is_empty() || sources.oidc.is_some();
+        let mut tokens = self.read_files(sources.tokens);
+        let has_tokens = !tokens.is_empty() || !sources.managed.is_empty();
+        let has_logins = sources.has_logins || has_tokens || sources.oidc.is_some();
         self.update_open_metrics(local, has_logins);
         let has_admin_token = local
             .admin
@@ -147,6 +167,7 @@ impl AdminTokens {
             None => *self.created.borrow_mut() = None,
         }
         let mut credentials = Credentials::new(tokens, sources.tenants);
+        credentials.add_tokens(&sources.managed, TokenKind::Managed);
         if let Some(oidc) = sources.oidc {
             let proxy = local
                 .outbound_proxy
@@ -159,9 +180,35 @@ impl AdminTokens {
             let provider = Provider::reuse_or_create(oidc, proxy, hosts, before.provider());
             credentials.add_people(provider, sources.sign_ins);
         }
+        // Most changes of the catalog are about users, and thousands of requests may be waiting.
+        if !credentials.admits_same_as(&before) {
+            self.changed.notify_waiters();
+        }
         self.accepted.replace(Arc::new(credentials));
-        self.changed.notify_waiters();
         before
+    }
+
+    /// Makes the next update read the files of tokens again.
+    pub(super) fn forget_files(&self) {
+        self.configured.take();
+    }
+
+    /// Returns the tokens with the contents of their files and variables. Reads these only if the tokens have changed, so
+    /// that a file takes effect with a reload, which has checked it.
+    fn read_files(&self, written: Vec<AdminToken>) -> Vec<AdminToken> {
+        let mut configured = self.configured.borrow_mut();
+        if configured.0 != written {
+            let mut resolved = written.clone();
+            for AdminToken { name, token, .. } in &mut resolved {
+                let read = token.as_ref().map(TokenSecret::resolved).transpose();
+                *token = read.unwrap_or_else(|error| {
+                    tracing::error!(name = name.as_str(), %error, "cannot read an admin token, refusing it until the next reload");
+                    None
+                });
+            }
+            *configured = (written, resolved);
+        }
+        configured.1.clone()
     }
 
     fn update_open_metrics(&self, config: &Config, has_logins: bool) {
@@ -192,9 +239,9 @@ impl AdminTokens {
 pub(crate) fn created_admin_token(token: Option<Secret>) -> AdminToken {
     AdminToken {
         name: CREATED_TOKEN.into(),
-        token,
+        token: token.map(TokenSecret::from),
         role: AdminRole::Admin,
-        tenant: None,
+        ..AdminToken::default()
     }
 }
 
@@ -207,9 +254,9 @@ mod tests {
         let tokens = AdminTokens::new(None);
         let [read, admin] = [AdminRole::Read, AdminRole::Admin].map(|role| AdminToken {
             name: role.as_str().into(),
-            token: Some(Secret::new(role.as_str())),
+            token: Some(Secret::new(role.as_str().repeat(4)).into()),
             role,
-            tenant: None,
+            ..AdminToken::default()
         });
         let accepted = Credentials::new(vec![read, admin], [].into());
         tokens.accepted.replace(Arc::new(accepted));

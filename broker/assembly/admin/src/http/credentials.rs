@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_catalog::sign_ins::SignIns;
-use dunlin_config::{AdminRole, AdminToken};
+use dunlin_config::{AdminRole, AdminToken, TokenSecret};
 
 use crate::oidc::error::OidcError;
 use crate::oidc::person::{Person, roles_by_digest};
 use crate::oidc::provider::{Provider, system_time_ms};
-use crate::oidc::secrets::digest;
+use crate::oidc::secrets::{digest, encode_digest};
 
 /// Immutable set of the accepted bearer tokens.
 #[derive(Default)]
 pub struct Credentials {
+    /// Tokens of the settings.
     tokens: Vec<AdminToken>,
     /// Owners of admin tokens and sign-ins, by the token's digest. The duration of a lookup says nothing about the tokens.
     owners: HashMap<String, Identity>,
@@ -26,11 +27,25 @@ pub struct Credentials {
 /// Owner of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
+    pub kind: TokenKind,
     pub name: String,
     pub role: AdminRole,
     pub tenant: Option<String>,
-    /// End of a sign-in, in milliseconds since 1970.
+    /// See [`Caller::topics`](super::guard::Caller::topics).
+    pub topics: Option<Arc<[String]>>,
+    /// End of the token, in milliseconds since 1970.
     pub expires_at: Option<u64>,
+}
+
+/// Origin of a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TokenKind {
+    /// Token of the settings, or the one that the broker has created for commands.
+    Configured,
+    /// Token that was created through the API.
+    Managed,
+    /// Token of a sign-in, or access token of the provider.
+    Person,
 }
 
 /// Reason why a token is not accepted.
@@ -40,6 +55,8 @@ pub enum CredentialError {
     Unknown,
     #[error("the sign-in of {0:?} has expired: sign in again")]
     Expired(String),
+    #[error("the token {0:?} has expired: get a new one, or check the broker's clock")]
+    TokenExpired(String),
     #[error(
         "{name:?} is limited to the tenant {tenant:?}, which does not exist: add it to `tenants`"
     )]
@@ -50,21 +67,39 @@ pub enum CredentialError {
 
 impl Credentials {
     pub fn new(tokens: Vec<AdminToken>, tenants: BTreeSet<String>) -> Self {
-        let owners = tokens.iter().filter_map(|token| {
+        let mut credentials = Credentials {
+            tenants,
+            ..Credentials::default()
+        };
+        credentials.add_tokens(&tokens, TokenKind::Configured);
+        credentials.tokens = tokens;
+        credentials
+    }
+
+    /// Also accepts these tokens, unless they cannot be read or are already known.
+    pub fn add_tokens(&mut self, tokens: &[AdminToken], kind: TokenKind) {
+        for token in tokens {
+            let Some(Ok(digest)) = token.token.as_ref().map(TokenSecret::digest) else {
+                continue;
+            };
             let owner = Identity {
+                kind,
                 name: token.name.clone(),
                 role: token.role,
                 tenant: token.tenant.clone(),
-                expires_at: None,
+                topics: token.full_topics().map(Arc::from),
+                expires_at: token.expires_at.map(|end| end.0),
             };
-            Some((digest(token.token.as_ref()?.reveal()), owner))
-        });
-        Credentials {
-            owners: owners.collect(),
-            tokens,
-            tenants,
-            provider: None,
+            self.owners.entry(encode_digest(digest.0)).or_insert(owner);
         }
+    }
+
+    /// Returns whether `other` accepts the same tokens, with the same access.
+    pub fn admits_same_as(&self, other: &Credentials) -> bool {
+        let provider = |credentials: &Credentials| credentials.provider.as_ref().map(Arc::as_ptr);
+        self.owners == other.owners
+            && self.tenants == other.tenants
+            && provider(self) == provider(other)
     }
 
     /// Also accepts the people of a provider, with the roles that its settings give them now.
@@ -77,9 +112,11 @@ impl Credentials {
                 continue;
             };
             let owner = Identity {
+                kind: TokenKind::Person,
                 name: sign_in.name.clone(),
                 role: entry.role,
                 tenant: entry.tenant.clone(),
+                topics: entry.role.has_topics().then(Arc::default),
                 expires_at: Some(
                     sign_in
                         .expires_at
@@ -108,13 +145,16 @@ impl Credentials {
             return self.owner_of(&digest(token)).cloned();
         };
         let claims = provider.verify(token, audience)?;
+        let expires_at = claims["exp"].as_f64().map(|end| (end * 1000.0) as u64);
         let Person { name, role, .. } = Person::from_claims(provider.config(), &[claims])?;
         self.check_tenant(&name, role.tenant.as_deref())?;
         Ok(Identity {
+            kind: TokenKind::Person,
             name,
             role: role.role,
             tenant: role.tenant,
-            expires_at: None,
+            topics: role.role.has_topics().then(Arc::default),
+            expires_at,
         })
     }
 
@@ -133,7 +173,11 @@ impl Credentials {
     pub fn owner_of(&self, digest: &str) -> Result<&Identity, CredentialError> {
         let owner = self.owners.get(digest).ok_or(CredentialError::Unknown)?;
         if owner.time_left() == Some(Duration::ZERO) {
-            return Err(CredentialError::Expired(owner.name.clone()));
+            let name = owner.name.clone();
+            return Err(match owner.kind {
+                TokenKind::Person => CredentialError::Expired(name),
+                TokenKind::Configured | TokenKind::Managed => CredentialError::TokenExpired(name),
+            });
         }
         self.check_tenant(&owner.name, owner.tenant.as_deref())?;
         Ok(owner)
@@ -170,7 +214,7 @@ impl Credentials {
 }
 
 impl Identity {
-    /// Returns the time until a sign-in ends.
+    /// Returns the time until the token expires.
     pub fn time_left(&self) -> Option<Duration> {
         Some(Duration::from_millis(
             self.expires_at?.saturating_sub(system_time_ms()),

@@ -1,11 +1,13 @@
 //! Authenticates API requests, and rejects changes that come from a page of another origin.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use dunlin_api::ErrorCode;
 use dunlin_api::operation::Role;
 use dunlin_config::{AdminRole, Secret};
 use dunlin_net::{is_forwarding_header, is_ip_or_localhost, is_same_origin};
+use dunlin_topic::TopicFilter;
 use hyper::header::{
     AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN,
     TRANSFER_ENCODING, WWW_AUTHENTICATE,
@@ -13,7 +15,7 @@ use hyper::header::{
 use hyper::{Method, StatusCode};
 
 use super::credentials::{CredentialError, Credentials};
-use super::reply::{self, Reply};
+use super::reply::{self, Answer, Reply};
 use crate::oidc::error::OidcError;
 
 /// Sender of an API request, with the role that defines its permissions.
@@ -26,6 +28,9 @@ pub struct Caller {
     pub role: AdminRole,
     /// Tenant to which the caller is limited.
     pub tenant: Option<String>,
+    /// Topic filters to which the roles `publish` and `users` are limited, with the prefix of the tenant. `None` for
+    /// all other roles.
+    pub topics: Option<Arc<[String]>>,
     /// Network address that the API request came from.
     pub address: Option<SocketAddr>,
     /// Whether the request comes from another node of the cluster. This node then answers only for itself.
@@ -33,6 +38,25 @@ pub struct Caller {
 }
 
 impl Caller {
+    /// Refuses a topic or filter, with the prefix of its tenant, unless one of the caller's `topics` covers it.
+    pub fn check_topics(&self, filter_or_topic: &str) -> Answer<()> {
+        let Some(topics) = &self.topics else {
+            return Ok(());
+        };
+        let mut allowed = topics.iter().flat_map(|filter| TopicFilter::new(filter));
+        let wanted = TopicFilter::new(filter_or_topic);
+        if wanted.is_ok_and(|wanted| allowed.any(|filter| filter.covers(wanted))) {
+            return Ok(());
+        }
+        let what = format!("{filter_or_topic:?} is outside the topics of this token, {topics:?}");
+        Err(reply::error(ErrorCode::Forbidden, &what))
+    }
+
+    /// Returns whether the caller may read `/metrics`.
+    pub fn may_read_metrics(&self) -> bool {
+        self.tenant.is_none() && self.role.includes(AdminRole::Metrics)
+    }
+
     pub fn for_audit(&self) -> dunlin_audit::entry::Caller<'_> {
         dunlin_audit::entry::Caller {
             name: self.name.as_deref(),
@@ -126,6 +150,7 @@ pub fn check(
         token: Some(Secret::new(token)),
         role: owner.role,
         tenant: owner.tenant,
+        topics: owner.topics,
         address: None,
         is_node: false,
     })
@@ -184,7 +209,6 @@ pub fn bearer_token(headers: &HeaderMap) -> Option<&str> {
 mod tests {
     use super::*;
     use dunlin_config::AdminToken;
-    use dunlin_config::schema::scalar::Scalar;
 
     const OWN: (&str, &str) = ("host", "127.0.0.1:9883");
     const JSON: (&str, &str) = ("content-type", "application/json; charset=utf-8");
@@ -202,15 +226,36 @@ mod tests {
     fn checked(method: Method, pairs: &[(&str, &str)]) -> Result<(), Refusal> {
         let token = AdminToken {
             name: "wall".into(),
-            token: Secret::from_text("0123456789abcdef"),
+            token: Some(Secret::new("0123456789abcdef").into()),
             role: AdminRole::Operate,
-            tenant: None,
+            ..AdminToken::default()
         };
         let credentials = Credentials::new(vec![token], [].into());
         let caller = check(&method, &headers(pairs), &credentials)?;
         assert_eq!(caller.name.as_deref(), Some("wall"));
         assert_eq!(caller.role, AdminRole::Operate);
         Ok(())
+    }
+
+    #[test]
+    fn a_filter_must_lie_within_one_of_the_topics() {
+        let token = AdminToken {
+            token: Some(Secret::new("0123456789abcdef").into()),
+            role: AdminRole::Users,
+            topics: vec!["a/+/in".into(), "+/all".into()],
+            ..AdminToken::default()
+        };
+        let credentials = Credentials::new(vec![token], [].into());
+        let mut caller = check(&Method::GET, &headers(&[TOKEN]), &credentials).unwrap();
+        assert!(!caller.may_read_metrics());
+        for name in ["a/1/in", "a/+/in", "b/all"] {
+            assert!(caller.check_topics(name).is_ok(), "{name}");
+        }
+        for name in ["a/#", "a/1/out", "$SYS/all", "", "a/x#/in"] {
+            assert!(caller.check_topics(name).is_err(), "{name}");
+        }
+        caller.topics = None;
+        assert!(caller.check_topics("$SYS/all").is_ok());
     }
 
     #[test]

@@ -16,7 +16,12 @@ pub fn random() -> Result<String, getrandom::Error> {
 
 /// Returns the SHA-256 digest of a value, in the form of the PKCE method `S256`.
 pub fn digest(value: impl AsRef<[u8]>) -> String {
-    URL_SAFE_NO_PAD.encode(Sha256::digest(value))
+    encode_digest(Sha256::digest(value).into())
+}
+
+/// Returns a SHA-256 digest in the form of [`digest`].
+pub fn encode_digest(digest: [u8; 32]) -> String {
+    URL_SAFE_NO_PAD.encode(digest)
 }
 
 #[cfg(test)]

@@ -123,7 +123,9 @@ async function identify(signal) {
     throw new RequestError("Your permissions have changed.", 403);
   }
   Object.assign(caller, me);
-  if (me.role === "metrics") throw new RequestError("The dashboard needs the role read. You have the role metrics.", 403);
+  if (!["read", "operate", "admin"].includes(me.role)) {
+    throw new RequestError(`The dashboard needs the role read. You have the role ${me.role}.`, 403);
+  }
 }
 
 function add(figures) {

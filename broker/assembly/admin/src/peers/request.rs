@@ -184,7 +184,7 @@ impl NodeRequest {
         // This task drives the connection until the response is complete. It doesn't handle errors, because reading the
         // response then fails too.
         spawn_local(connection);
-        let request = Request::builder()
+        let request = identity::write_topics(&self.caller, Request::builder())
             .method(self.method.clone())
             .uri(&self.target)
             .header(HOST, "node")
@@ -229,6 +229,7 @@ fn this_node(role: AdminRole) -> Caller {
         token: None,
         role,
         tenant: None,
+        topics: None,
         address: None,
         is_node: true,
     }

@@ -192,9 +192,9 @@ pub async fn serve_node(stream: Box<dyn ByteStream>, caller: ApiCaller, startup:
     let caller = identity::caller(caller);
     let answer = service_fn(|request: Request<Incoming>| async {
         let reply = match (&caller, startup.admin()) {
-            // A node asks its failover instance. Metrics are closed to tenants.
+            // A node asks its failover instance.
             (Ok(caller), Ok(admin))
-                if request.uri().path() == "/metrics" && caller.tenant.is_none() =>
+                if request.uri().path() == "/metrics" && caller.may_read_metrics() =>
             {
                 exposition::handle_for_parent(admin).await
             }

@@ -20,7 +20,7 @@ use crate::http::body::Body;
 use crate::http::guard::{self, Caller, Refusal};
 use crate::http::reply::{self, Reply};
 use crate::metrics::exposition;
-use crate::{page, sign_in, tenant_scope};
+use crate::{page, sign_in};
 
 /// State shared by all HTTP requests on a connection to the admin address.
 pub struct ConnectionContext {
@@ -157,13 +157,12 @@ async fn authenticate(
 }
 
 async fn metrics(admin: &Rc<Admin>, caller: &Caller) -> Reply {
-    if let Err(refusal) = tenant_scope::check_route(caller, false) {
-        admin.audit.record_refusal(
-            caller.for_audit(),
-            "GET /metrics",
-            refusal.status(),
-            "metrics are closed to tenants",
-        );
+    if !caller.may_read_metrics() {
+        let what = "metrics are closed to tenants and scoped roles";
+        let refusal = reply::error(ErrorCode::Forbidden, what);
+        admin
+            .audit
+            .record_refusal(caller.for_audit(), "GET /metrics", refusal.status(), what);
         return refusal;
     }
     exposition::handle(admin).await

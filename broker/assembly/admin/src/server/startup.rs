@@ -25,7 +25,7 @@ use crate::http::reply::Reply;
 use crate::metrics::exposition;
 use crate::operations::backup_schedule;
 use crate::overview::{alarm_checks, sampling};
-use crate::{audit, exchange};
+use crate::{audit, exchange, settings};
 
 /// State of the broker's startup. The admin server uses it to answer requests until the broker is ready.
 pub struct Startup {
@@ -113,6 +113,7 @@ impl Startup {
         spawn_local(exchange::history::run(admin.clone()));
         spawn_local(alarm_checks::run(admin.clone()));
         spawn_local(backup_schedule::run(admin.clone()));
+        spawn_local(settings::tokens::run(admin.clone()));
         let is_first = self.admin.set(admin).is_ok();
         debug_assert!(is_first, "the broker starts only once");
         self.probes.update(self.health());
@@ -170,7 +171,8 @@ impl Startup {
             _ => return None,
         };
         let may_read = self.has_open_metrics && guard::is_local(headers)
-            || guard::check(&Method::GET, headers, &self.tokens).is_ok();
+            || guard::check(&Method::GET, headers, &self.tokens)
+                .is_ok_and(|caller| caller.may_read_metrics());
         if !may_read {
             return None;
         }

@@ -18,6 +18,7 @@ use super::check::{check_on_all_nodes, expect_writable, refusal};
 use super::objects::{Review, audit_plan, shorten};
 use super::plugin_warnings::{self, access_plugins};
 use super::status::wait_until_applied;
+use super::tokens;
 use crate::access::change::{commit_failure, requested_version};
 use crate::call::Call;
 use crate::context::Admin;
@@ -42,6 +43,8 @@ pub async fn change(
     let _turn = admin.config.changing.lock().await;
     while Instant::now() < deadline {
         admin.catalog.check_available().map_err(commit_failure)?;
+        // Otherwise, a token that is only hashed would look like a change.
+        tokens::hash_stored(admin).await;
         let catalog = admin.catalog.current();
         let base = catalog.settings();
         let version = base.version();
@@ -90,6 +93,7 @@ async fn try_change(
 ) -> Answer<Option<SettingsChanged>> {
     let admin = &call.admin;
     let stored = base.current();
+    let next = tokens::to_store(call, &stored, next)?;
     let mut result = SettingsChanged {
         version: base.version(),
         warnings: check_values(admin, &stored, &next)?,

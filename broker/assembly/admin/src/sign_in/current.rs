@@ -23,7 +23,7 @@ pub async fn me(call: &Call) -> Answer<Me> {
 pub async fn sign_out(call: &Call, request: SignOut) -> Answer<SignedOut> {
     let Some(own) = own_sign_in(call) else {
         return Err(reply::conflict(
-            "this request has no token from a sign-in; to revoke an admin token, remove it from `admin.tokens`",
+            "this request has no token from a sign-in; to revoke an admin token, run `dunlin tokens delete`, or remove it from `admin.tokens`",
         ));
     };
     let (_, missing) = store::change(&call.admin, |all| all.0.remove(&own))

@@ -104,7 +104,7 @@ async fn redeem_link(
     };
     let signed_in = entry::new(SIGN_IN, Some(caller), REQUEST, StatusCode::OK, "");
     admin.audit.record(signed_in);
-    Ok(json!({ "token": token.token.as_ref().map(Secret::reveal) }))
+    Ok(json!({ "token": token.secret().as_ref().map(Secret::reveal) }))
 }
 
 async fn start(admin: &Admin, provider: &Provider, request: Request<Incoming>) -> Answer<Value> {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value as Json;
 
 use super::key::{SettingKey, step_to_entry};
+use super::secrets::is_mask;
 use super::settings::ManagedSettings;
 use super::text::format_value;
 use crate::broker::PluginSchemas;
@@ -81,7 +82,7 @@ impl ManagedSettings {
 
 fn collect_leaves<'j>(key: SettingKey, value: &'j Json, shown: &Json, leaves: &mut Leaves<'j>) {
     match value {
-        Json::Object(table) if !table.is_empty() => {
+        Json::Object(table) if !table.is_empty() && !is_mask(shown) => {
             for (name, value) in table {
                 collect_leaves(key.child(name), value, &shown[name], leaves);
             }

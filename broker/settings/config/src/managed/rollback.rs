@@ -6,6 +6,7 @@ use super::key::SettingKey;
 use super::settings::ManagedSettings;
 use crate::schema::diagnostic::Diagnostic;
 use crate::schema::scalar::Scalar;
+use crate::schema::timestamp::Timestamp;
 use crate::sections::admin_role::AdminRole;
 
 impl ManagedSettings {
@@ -30,7 +31,7 @@ impl ManagedSettings {
     }
 }
 
-/// Limits an earlier token or entry of `roles` to the role and tenant of its newer version.
+/// Limits an earlier token or entry of `roles` to the role, tenant, topics and expiry of its newer version.
 fn restrict(earlier: &mut Json, newer: &Json) {
     let role = |entry: &Json| {
         entry["role"]
@@ -38,8 +39,23 @@ fn restrict(earlier: &mut Json, newer: &Json) {
             .and_then(AdminRole::from_text)
             .unwrap_or(AdminRole::Read)
     };
-    if role(newer) < role(earlier) {
+    let topics = |entry: &Json| entry["topics"].as_array().cloned().unwrap_or_default();
+    let has_lost_topics = role(newer).has_topics()
+        && topics(earlier)
+            .iter()
+            .any(|filter| !topics(newer).contains(filter));
+    if has_lost_topics || !role(newer).includes(role(earlier)) {
         earlier["role"] = role(newer).as_str().into();
+        if let Some(table) = earlier.as_object_mut() {
+            table.remove("topics");
+        }
+        if let Some(topics) = newer.get("topics") {
+            earlier["topics"] = topics.clone();
+        }
+    }
+    let end = |entry: &Json| entry["expires_at"].as_str().and_then(Timestamp::parse);
+    if end(newer).is_some_and(|newer| end(earlier).is_none_or(|earlier| newer < earlier)) {
+        earlier["expires_at"] = newer["expires_at"].clone();
     }
     if let Some(tenant) = newer.get("tenant") {
         earlier["tenant"] = tenant.clone();
@@ -79,6 +95,26 @@ mod tests {
             json!({ "roles": [{ "value": "guests" }, { "value": "staff", "role": "admin" }] });
         restrict_provider(&mut provider, &newer);
         assert_eq!(provider, newer);
+    }
+
+    #[test]
+    fn a_rollback_restores_no_scope_topic_or_lifetime() {
+        let narrow = json!({ "role": "publish", "topics": ["a"], "expires_at": "2027-01-01" });
+        let restricted = |earlier: &Json, newer: &Json| {
+            let mut result = earlier.clone();
+            restrict(&mut result, newer);
+            result
+        };
+        for wide in [
+            json!({ "role": "operate" }),
+            json!({ "role": "publish", "topics": ["a", "b"], "expires_at": "2028-01-01" }),
+        ] {
+            assert_eq!(restricted(&wide, &narrow), narrow);
+            assert_eq!(restricted(&narrow, &wide), narrow);
+        }
+        let unrelated = json!({ "role": "read", "expires_at": "2027-01-01" });
+        assert_eq!(restricted(&narrow, &unrelated), unrelated);
+        assert_eq!(restricted(&unrelated, &narrow), narrow);
     }
 
     #[test]

@@ -53,7 +53,7 @@ impl ManagedSettings {
     }
 }
 
-fn is_mask(value: &Json) -> bool {
+pub(super) fn is_mask(value: &Json) -> bool {
     value.as_str().is_some_and(|text| text.ends_with(MASK))
 }
 
@@ -67,6 +67,8 @@ fn contains_mask(value: &Json) -> bool {
 
 fn copy_masks(value: &mut Json, shown: &Json) {
     match value {
+        // The table with the digest of a token is hidden as a whole.
+        _ if is_mask(shown) => value.clone_from(shown),
         Json::Object(table) => table
             .iter_mut()
             .for_each(|(key, value)| copy_masks(value, &shown[key])),
@@ -74,7 +76,6 @@ fn copy_masks(value: &mut Json, shown: &Json) {
             .iter_mut()
             .enumerate()
             .for_each(|(index, entry)| copy_masks(entry, &shown[index])),
-        _ if is_mask(shown) => value.clone_from(shown),
         _ => {}
     }
 }

@@ -64,6 +64,7 @@ pub fn parse_value(key: &SettingKey, text: &str) -> Result<Json, Diagnostic> {
             .filter(|entry| !entry.is_empty())
             .collect());
     }
+    let is_text = is_text || kind.starts_with("a secret");
     Ok(match parsed {
         Ok(quoted @ Json::String(_)) if text.ends_with(['"', '\'']) => quoted,
         // TOML would read the password `12#34` as a number and a comment.

@@ -40,7 +40,7 @@ impl SecretSource {
         }
     }
 
-    fn parse(value: &Value) -> Option<Self> {
+    pub(crate) fn parse(value: &Value) -> Option<Self> {
         let entries = match value {
             Value::Text(text) | Value::Raw(text) => return Some(Self::Text(Secret::new(text))),
             Value::Table(entries) => entries,

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::admin_role::AdminRole;
+use super::admin_token::{AdminToken, TokenSecret};
 use super::listener::TlsConfig;
 use super::oidc::OidcConfig;
 use crate::schema::declare::section;
 use crate::schema::quantity::ByteSize;
-use crate::schema::tree::Secret;
 use crate::schema::versions::TlsVersion;
 
 section! {
@@ -19,11 +19,11 @@ section! {
         /// default port is in use, a node of a cluster takes the next free port.
         pub address: Option<SocketAddr> = Some(([127, 0, 0, 1], 9883).into()),
         /// Token that requests to this HTTP server must send as `Authorization: Bearer ...`, with
-        /// at least 16 characters. If no token has the role `admin`, the broker creates one, which
+        /// at least 16 characters. If no permanent token has the role `admin`, the broker creates one, which
         /// commands run by the broker's user or by root find. `/livez`, `/readyz`, `/startupz` and
         /// the static files of the dashboard need no token. Neither does `/metrics` on a loopback
         /// address, until a token is configured or clients or people can log in.
-        pub token: Option<Secret> = None,
+        pub token: Option<TokenSecret> = None,
         /// Additional tokens, each with a name and a role, for example for Prometheus or a
         /// dashboard.
         pub tokens: Vec<AdminToken> = Vec::new(),
@@ -55,23 +55,6 @@ section! {
     }
 }
 
-section! {
-    /// Token for the HTTP API, with a role.
-    pub struct AdminToken {
-        /// Name that identifies the token in the log.
-        pub name: String = String::new(),
-        /// Token that HTTP requests must send, with at least 16 characters.
-        pub token: Option<Secret> = None,
-        /// Permissions of the token. `"metrics"` may only read `/metrics`. `"read"` may read
-        /// everything, including payloads. `"operate"` may also disconnect and ban clients,
-        /// publish, reload and drain. `"admin"` may also change the cluster.
-        pub role: AdminRole = AdminRole::Read,
-        /// Tenant to which the token is limited. It then sees and changes only this tenant's
-        /// clients, users, topics and queues.
-        pub tenant: Option<String> = None,
-    }
-}
-
 impl AdminConfig {
     /// Converts the TLS settings of the admin API to a listener's [`TlsConfig`]. The result doesn't request client
     /// certificates.
@@ -99,21 +82,21 @@ impl AdminConfig {
             .collect()
     }
 
+    /// Returns the files that contain tokens.
+    pub(crate) fn token_files(&self) -> impl Iterator<Item = &Path> {
+        let tokens = self.tokens.iter().filter_map(|entry| entry.token.as_ref());
+        let tokens = self.token.iter().chain(tokens);
+        tokens.filter_map(|token| token.reference()?.file())
+    }
+
     /// Returns all admin tokens: `token`, which has the role `admin`, and `tokens`.
     pub fn all_tokens(&self) -> Vec<AdminToken> {
         let first = self.token.as_ref().map(|token| AdminToken {
             name: "admin".into(),
             token: Some(token.clone()),
             role: AdminRole::Admin,
-            tenant: None,
+            ..AdminToken::default()
         });
         first.into_iter().chain(self.tokens.clone()).collect()
-    }
-}
-
-impl AdminToken {
-    /// Returns whether the token may do everything.
-    pub fn has_full_access(&self) -> bool {
-        self.role == AdminRole::Admin && self.tenant.is_none()
     }
 }

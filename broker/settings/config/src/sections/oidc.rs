@@ -48,7 +48,8 @@ section! {
         pub claim: String = "groups".into(),
         /// Value that the claim must have, or contain if it is a list.
         pub value: String = String::new(),
-        /// Permissions, as for admin tokens.
+        /// Permissions, as for admin tokens. People can't have the scoped roles `"publish"`, `"users"`
+        /// and `"clients"`.
         pub role: AdminRole = AdminRole::Read,
         /// Tenant to which these people are limited.
         pub tenant: Option<String> = None,

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use dunlin_config::{
-    AdminConfig, AdminToken, Config, ConfigRequest, ConfigSource, Diagnostic, INSTALLED_CONFIG,
-    InvalidConfig, Secret, StoreKind,
+    AdminConfig, Config, ConfigRequest, ConfigSource, Diagnostic, INSTALLED_CONFIG, InvalidConfig,
+    StoreKind,
 };
 use dunlin_os::{directory, private};
 use dunlin_process::local_token;
@@ -142,13 +142,11 @@ fn load_admin_settings(request: &ConfigRequest) -> Result<Config, InvalidConfig>
 fn configured_token(admin: &AdminConfig) -> Option<String> {
     let tokens = admin.all_tokens();
     // `max_by_key` returns the last maximum. Reversing the list prefers `admin.token`.
-    let best = tokens
-        .iter()
-        .rev()
-        .filter(|token| token.tenant.is_none())
-        .max_by_key(|token| token.role);
-    let secret = |token: &AdminToken| token.token.as_ref().map(Secret::reveal).map(str::to_owned);
-    best.and_then(secret)
+    let usable = tokens.iter().rev().filter(|token| token.tenant.is_none());
+    let best = usable
+        .filter_map(|token| Some((token, token.secret()?)))
+        .max_by_key(|(token, _)| (token.role, token.expires_at.is_none()));
+    best.map(|(_, secret)| secret.reveal().to_owned())
 }
 
 /// Returns the address for connections to a local listener: the loopback address if it listens on

@@ -19,6 +19,7 @@ use crate::context::Admin;
 use crate::http::reply::{self, Answer, Reply};
 use crate::peers::replies::NodeReply;
 use crate::peers::request::NodeRequest;
+use crate::tokens;
 
 pub async fn delete(call: &Call) -> Answer<TenantDeleted> {
     let admin = &call.admin;
@@ -57,6 +58,7 @@ pub async fn delete(call: &Call) -> Answer<TenantDeleted> {
         ))
     })?;
     deleted.warnings = warnings(admin, name);
+    tokens::delete_of_tenant(call, name).await?;
     delete_access(call, name, has_users, &mut deleted).await?;
     tracing::warn!(
         tenant = name,

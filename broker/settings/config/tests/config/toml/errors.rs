@@ -351,8 +351,8 @@ fn admin_tokens_are_optional_long_and_hidden() {
         assert!(load_valid(&text).admin.token.is_none());
         let token = "\ntoken = \"0123456789abcdef\"";
         let config = load_valid(&(text + token));
-        let token = config.admin.token.as_ref().map(Secret::reveal);
-        assert_eq!(token, Some("0123456789abcdef"));
+        let token = Secret::new("0123456789abcdef");
+        assert_eq!(config.admin.token, Some(token.into()));
         assert!(!format!("{config:?}").contains("0123456789abcdef"));
         assert!(!print::to_toml(&config).contains("0123456789abcdef"));
     }

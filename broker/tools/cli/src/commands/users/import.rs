@@ -154,8 +154,10 @@ fn compare_with_broker(
     // Checks the token with a small request first. The broker refuses a wrong token without reading the body, so a
     // large request would fail with a broken connection instead of a clear error.
     let Access { role, .. } = batches.api.call(STATUS)?;
-    if role != "admin" {
-        bail!("an import needs a token with the role admin, but this one has the role {role}");
+    if role != "admin" && role != "users" {
+        bail!(
+            "an import needs a token with the role admin or users, but this one has the role {role}"
+        );
     }
     if sheet.rows.iter().any(|row| row.tenant.is_some()) {
         let Tenants { mut tenants, .. } = batches.api.call(LIST)?;
