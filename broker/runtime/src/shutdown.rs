@@ -30,7 +30,8 @@ impl StopSteps for Broker {
     type Move = SessionMove;
 
     fn connections(&self) -> u32 {
-        self.admin.admissions.connections()
+        // Requests that wait for replies get their responses before the process ends.
+        self.admin.admissions.connections() + self.admin.waiting_requests.count()
     }
 
     fn has_live_peers(&self) -> bool {

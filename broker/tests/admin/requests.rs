@@ -140,7 +140,7 @@ fn bodies_that_would_be_huge_as_trees_are_refused_unparsed() {
     let objects = format!(r#"{{"password": [{}0]}}"#, r#"{"":0},"#.repeat(60_000));
     for (method, path, limit) in [
         ("POST", "users", "65536 bytes"),
-        ("POST", "publish", "256 JSON values"),
+        ("POST", "publish", "556 JSON values"),
         ("PUT", "queues/jobs", "4096 JSON values"),
         ("POST", "settings", "52428 JSON objects"),
         ("POST", "access/users/import", "50000 JSON objects"),

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dunlin_api::ApiRequest;
@@ -10,6 +11,7 @@ use dunlin_api::parameter::Parameter;
 
 use crate::context::Admin;
 use crate::http::guard::Caller;
+use crate::http::places::Place;
 
 /// Maximum number of entries in a response if the request has no parameter `limit`.
 const DEFAULT_LIMIT: usize = 100;
@@ -23,6 +25,8 @@ pub struct Call {
     /// Names and values of the path placeholders, followed by those of the query parameters.
     pub(super) arguments: Vec<(&'static str, String)>,
     pub(super) body: Bytes,
+    /// Connection of a publish request that an API client has sent.
+    pub(super) place: Option<Arc<Place>>,
 }
 
 impl Call {

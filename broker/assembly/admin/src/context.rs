@@ -16,6 +16,7 @@ mod tls;
 mod token_updates;
 pub(crate) mod tokens;
 pub mod trends;
+pub(crate) mod waiting_requests;
 
 pub use broker::Admin;
 pub use config::{ActiveConfig, ReloadError, ReloadRequest};
@@ -24,3 +25,4 @@ pub use mqtt::MqttEndpoint;
 pub use reloaded::Reloaded;
 pub use tls::AdminTls;
 pub use tokens::AdminTokens;
+pub use waiting_requests::WaitingRequests;

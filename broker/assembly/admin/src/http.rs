@@ -1,9 +1,11 @@
-//! HTTP basics of the admin server, independent of the broker: responses, event streams, parameters and authentication.
+//! HTTP basics of the admin server: limits of connections, responses, event streams, parameters and authentication.
 
 pub mod body;
+pub mod budget;
 pub mod client_stream;
 pub mod credentials;
 pub mod guard;
+pub mod places;
 pub mod query;
 pub mod reply;
 pub mod request_body;

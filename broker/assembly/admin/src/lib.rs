@@ -71,7 +71,7 @@ pub use audit::close_audit_trail;
 pub use cluster::condition::exchange_conditions;
 pub use context::{
     ActiveConfig, Admin, AdminTls, AdminTokens, LiveStats, MqttEndpoint, ReloadError,
-    ReloadRequest, Reloaded,
+    ReloadRequest, Reloaded, WaitingRequests,
 };
 pub use server::connections::{listen, serve_node};
 pub use server::startup::{Startup, StartupStage};

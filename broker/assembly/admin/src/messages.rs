@@ -4,7 +4,6 @@ pub mod drops;
 pub mod payload;
 pub mod publish;
 mod publisher;
-mod reply_subscriber;
 mod request_reply;
 pub mod retained;
 pub mod sparkplug;

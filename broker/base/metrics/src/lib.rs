@@ -69,6 +69,7 @@ counters! {
     ConnectionsOverListenerLimit "connections_over_listener_limit_total" "Sockets closed because their listener's max_connections was reached."
     ConnectionsOverAddressLimit "connections_over_address_limit_total" "Sockets closed because limits.connections_per_address was reached."
     ConnectionsShortOfMemory "connections_short_of_memory_total" "Sockets and connections closed because the process was over its memory budget."
+    HttpRequestsOverLimit "http_requests_over_limit_total" "HTTP requests for a reply that failed because limits.memory or limits.connections had no room for the request or the reply."
     AcceptsPaced "accepts_paced_total" "Sockets that waited because of limits.handshakes_per_second."
     ConnectTimeouts "connect_timeouts_total" "Sockets closed because no complete CONNECT arrived within limits.connect_timeout."
     SessionsOverLimit "sessions_over_limit_total" "CONNECT packets refused because limits.sessions, or the part of limits.memory for sessions, was reached."

@@ -1,6 +1,7 @@
 //! Limits for the number of client connections: in total, per listener and per address.
 
 pub(crate) mod bans;
+pub(crate) mod loans;
 mod short_names;
 
 use std::collections::HashMap;
@@ -37,6 +38,8 @@ const CONNECTION_LIMIT_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct Admissions {
     connections: Slots,
+    /// Number of the slots in `connections` that are [lent](Admissions::lend).
+    lent: AtomicU32,
     /// Maximum number of connections per client address; `u32::MAX` means no limit.
     per_address: AtomicU32,
     // Number of connections per client address. Locked when a connection starts and ends, if this number is limited.
@@ -114,6 +117,7 @@ impl Admissions {
     pub fn new(limits: AdmissionLimits) -> Arc<Self> {
         let admissions = Admissions {
             connections: Slots::with_limit(None),
+            lent: AtomicU32::new(0),
             per_address: AtomicU32::new(u32::MAX),
             addresses: Mutex::default(),
             waiting: Slots::with_limit(Some(MAX_WAITING)),
@@ -160,7 +164,8 @@ impl Admissions {
 
     /// Returns the number of connections that count towards the limits, including those without an MQTT session.
     pub fn connections(&self) -> u32 {
-        self.connections.taken.load(Relaxed)
+        let taken = self.connections.taken.load(Relaxed);
+        taken.saturating_sub(self.lent.load(Relaxed))
     }
 
     /// Returns the list of banned clients, users and addresses.

@@ -69,6 +69,7 @@ mod worker;
 pub use admission::bans::{
     Ban, BanList, BanRules, BanTarget, InvalidBanTarget, MAX_BANS, TooManyBans,
 };
+pub use admission::loans::LentSlot;
 pub use admission::{Admission, AdmissionError, AdmissionLimits, Admissions, ListenerAdmissions};
 pub use client::incidents::{TAKEOVER_EVENT, THROTTLED_EVENT};
 pub use client::publish_check::{PermittedPublish, RefusedPublish, check_publish};

@@ -5,7 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use dunlin_admin::{ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, Startup};
+use dunlin_admin::{
+    ActiveConfig, Admin, AdminTokens, LiveStats, MqttEndpoint, Startup, WaitingRequests,
+};
 use dunlin_audit::AuditTrail;
 use dunlin_bridge_runner::internal_connections::ConnectorFactory;
 use dunlin_bridge_runner::{Bridges, ClientIds};
@@ -157,6 +159,7 @@ impl Parts {
             tokens,
             tls: startup.tls.clone(),
             mqtt_endpoint: self.mqtt_endpoint,
+            waiting_requests: WaitingRequests::new(&core.router, &self.admissions),
             cpu: CpuUsage::default(),
             router: core.router,
             dispatch: core.dispatch,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::clients::Purged;
 use crate::error::ErrorCode;
-use crate::messages::Payload;
+use crate::messages::{Payload, UserProperty};
 use crate::operation::{Audit, Operation, Role};
 use crate::parameter::{AFTER, FILTER, LIMIT, Parameter, ParameterType};
 
@@ -441,14 +441,6 @@ responses! {
         pub content_type: Option<String>,
         /// User Properties, in their order.
         pub user_properties: Vec<UserProperty>,
-    }
-
-    /// User Property of a message.
-    pub struct UserProperty {
-        /// Name, which may occur several times.
-        pub name: String,
-        /// Value of the property.
-        pub value: String,
     }
 
     /// Page of the messages of a stream.

@@ -79,11 +79,16 @@ const TRACE_PARAMETERS: &[Parameter] = &[
 const BASE64: &str =
     "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
 
+/// Pattern of a text without control characters and the common noncharacters.
+const NO_CONTROLS: &str = r"^[^\u0000-\u001F\u007F-\u009F\uFDD0-\uFDEF\uFFFE\uFFFF]*$";
+
 /// Maximum of [`Publish::reply_timeout_ms`].
-pub const MAX_REPLY_TIMEOUT_MS: u32 = 30_000;
+pub const MAX_REPLY_TIMEOUT_MS: u32 = 300_000;
+/// Maximum number of [`Publish::user_properties`].
+pub const MAX_USER_PROPERTIES: usize = 100;
 
 /// Message to publish.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("not" = {
     "required": ["payload", "payload_base64"],
@@ -126,6 +131,23 @@ pub struct Publish {
     #[serde(default, deserialize_with = "crate::integer::read")]
     #[schemars(range(max = u32::MAX))]
     pub expiry_seconds: Option<u32>,
+    /// User Properties, in their order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = MAX_USER_PROPERTIES))]
+    pub user_properties: Vec<RequestProperty>,
+}
+
+/// User Property of a message to publish.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+pub struct RequestProperty {
+    /// Name, which may occur several times. Names that start with `dunlin-` are reserved.
+    #[schemars(pattern(NO_CONTROLS))]
+    pub name: String,
+    /// Value of the property.
+    #[schemars(pattern(NO_CONTROLS))]
+    pub value: String,
 }
 
 /// Event of `GET trace`, with its name and data.
@@ -194,6 +216,14 @@ responses! {
         pub reply: Option<Option<ReplyMessage>>,
     }
 
+    /// User Property of a message.
+    pub struct UserProperty {
+        /// Name, which may occur several times.
+        pub name: String,
+        /// Value of the property.
+        pub value: String,
+    }
+
     /// Reply to a published message, with its complete payload.
     pub struct ReplyMessage {
         /// Topic of the reply.
@@ -202,6 +232,8 @@ responses! {
         pub content: Payload,
         /// Content Type of the reply.
         pub content_type: Option<String>,
+        /// User Properties of the reply, in their order.
+        pub user_properties: Vec<UserProperty>,
     }
 
     /// Page of retained messages.

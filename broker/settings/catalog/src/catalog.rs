@@ -123,7 +123,10 @@ impl Kind {
 
     /// Whether such records are independent of the users, rules, queues and settings.
     pub(crate) fn is_apart_from_users(self) -> bool {
-        matches!(self, Kind::Ban | Kind::SignIn | Kind::Token | Kind::BridgeId)
+        matches!(
+            self,
+            Kind::Ban | Kind::SignIn | Kind::Token | Kind::BridgeId
+        )
     }
 
     /// Whether each user can have such a record.

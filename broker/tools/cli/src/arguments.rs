@@ -16,6 +16,7 @@ mod import;
 mod operator;
 mod plugin;
 mod plugin_image;
+mod request;
 mod serve;
 #[cfg(windows)]
 mod service;
@@ -57,6 +58,7 @@ pub use self::import::ImportOptions;
 pub use self::operator::{ClientColumn, ClientFilter, OperatorCommand};
 pub use self::plugin::{Deployment, PluginCommand, PluginKind, PluginLanguage};
 pub use self::plugin_image::{Packaging, PodStep};
+pub use self::request::RequestOptions;
 pub use self::serve::{CONFIG_VARIABLE, ServeOptions};
 #[cfg(windows)]
 pub use self::service::ServiceCommand;
@@ -217,6 +219,8 @@ pub enum Command {
         #[command(flatten)]
         api: ApiOptions,
     },
+    /// Publish a message through the HTTP API, and print the reply
+    Request(Box<RequestOptions>),
     /// Publish one message, or one per line of the input
     Pub(Box<Publish>),
     /// Subscribe to topics and print received messages

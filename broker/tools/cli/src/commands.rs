@@ -29,6 +29,7 @@ pub(crate) mod plugin;
 mod progress;
 mod reference;
 mod reload;
+pub(crate) mod request;
 mod response_body;
 pub(crate) mod restore;
 mod screen;

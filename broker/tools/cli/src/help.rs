@@ -57,6 +57,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "tenants",
             "queues",
             "streams",
+            "request",
             "disconnect",
             "purge",
             "reload",

@@ -6,8 +6,8 @@ use dunlin_config::ConfigRequest;
 use crate::arguments::{Command, hide_token};
 use crate::commands::{
     audit, backup, bans, bridges, bug_report, check, cluster, config, drops, feeds, history,
-    import, live, operator, passwd, plugin, restore, sign_ins, store, template, tenants, tokens,
-    top, topics, users,
+    import, live, operator, passwd, plugin, request, restore, sign_ins, store, template, tenants,
+    tokens, top, topics, users,
 };
 use crate::error::{Error, format_err};
 use crate::help;
@@ -24,6 +24,7 @@ pub fn run<E: std::error::Error + 'static>(
     let done = match command {
         Command::Pub(options) => return options.run(),
         Command::Sub(options) => return feeds::sub(*options),
+        Command::Request(options) => request::request(*options),
         Command::Operator(command) => operator::run(&command),
         Command::Dashboard(api) => operator::dashboard(&api),
         Command::Top(api) => top::top(&api),

@@ -1,6 +1,7 @@
 //! Checks API requests, and passes them to the handlers of their routes on this node or on other nodes.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dunlin_api::operation::AnsweredBy;
@@ -17,6 +18,7 @@ use crate::audit::requests::AuditedRequest;
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::guard::{Caller, Refusal};
+use crate::http::places::Place;
 use crate::http::query;
 use crate::http::reply::{self, Answer, Reply};
 use crate::peers::identity;
@@ -69,7 +71,14 @@ async fn handle_request(
         parameters: Vec::new(),
         body: Bytes::new(),
     };
-    let answer = check_and_respond(&admin, &mut audited, arguments, &head, body);
+    // Each level of callers would keep another copy of this large future, for every waiting request.
+    let answer = Box::pin(check_and_respond(
+        &admin,
+        &mut audited,
+        arguments,
+        &head,
+        body,
+    ));
     let (answer, notes) = notes::collect(answer).await;
     let reply = answer.unwrap_or_else(|refusal| refusal);
     audited.record(&admin.audit, &reply, notes).await;
@@ -100,12 +109,19 @@ async fn check_and_respond(
     let tenant = caller.tenant.as_deref();
     // The node that has received a request counts it.
     let is_counted = !caller.is_node && (route.contract.method != "GET" || !body.is_end_stream());
-    let _slot = TENANT_CHANGES.take(tenant.filter(|_| is_counted))?;
+    // A publish request with a reservation counts towards the budget of waiting requests instead.
+    let place = head.extensions.get::<Arc<Place>>();
+    let is_reserved = place.is_some_and(|place| place.is_reserved());
+    let mut slot = TENANT_CHANGES.take(tenant.filter(|_| is_counted && !is_reserved))?;
     let limits = match tenant {
         Some(_) => route.body_limits.for_tenant(),
         None => route.body_limits,
     };
     request.body = limits.read(body).await?;
+    if let Some(place) = place {
+        let waiting = &admin.waiting_requests;
+        slot.take_if(|_| waiting.reserve(place, caller, request.body.len()).is_ok());
+    }
     // The token may have been revoked while the body was on its way.
     admin.tokens.check(caller)?;
     let node_request = NodeRequest::new(caller, head, &request.parameters, &request.body);
@@ -116,6 +132,7 @@ async fn check_and_respond(
         contract: &route.contract,
         arguments,
         body: request.body.clone(),
+        place: place.cloned(),
     };
     request.record_own_removal(&call).await;
     let answer = respond(route, call, &node_request).await;

@@ -93,7 +93,7 @@ fn messages_and_topics() -> Vec<Route> {
         plain(api::messages::LIST_RETAINED, retained::list),
         plain(api::messages::SHOW_RETAINED, retained::details),
         plain(api::messages::DELETE_RETAINED, retained::delete),
-        json(api::messages::PUBLISH, publish::publish).limits(BodyLimits::LARGE),
+        json(api::messages::PUBLISH, publish::publish).limits(publish::BODY_LIMITS),
         plain(api::topics::WATCH, messages::topics::stream_topics),
         plain(api::topics::LIST, list::list),
         plain(api::topics::TREE, list::tree),

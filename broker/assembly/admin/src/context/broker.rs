@@ -27,7 +27,7 @@ use dunlin_net::Validity;
 use dunlin_process::usage::CpuUsage;
 use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
 
-use super::{ActiveConfig, AdminTls, AdminTokens, LiveStats, MqttEndpoint};
+use super::{ActiveConfig, AdminTls, AdminTokens, LiveStats, MqttEndpoint, WaitingRequests};
 use dunlin_audit::AuditTrail;
 
 /// State and handles that the admin server needs from the broker.
@@ -44,6 +44,8 @@ pub struct Admin {
     pub tls: AdminTls,
     /// Accepts MQTT over WebSocket on the admin address.
     pub mqtt_endpoint: MqttEndpoint,
+    /// Requests of `publish` that wait for replies.
+    pub waiting_requests: WaitingRequests,
     /// CPU usage of this process.
     pub cpu: CpuUsage,
     /// Router with all sessions, subscriptions and retained messages.

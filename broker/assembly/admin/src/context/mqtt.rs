@@ -5,7 +5,6 @@
 //! like any other. The server assigns the client ID and the session ends with the connection, so these clients can't
 //! take over other sessions.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -18,7 +17,6 @@ use dunlin_connection::{
     Admissions, ConnectionLimits, ListenerAdmissions, ListenerContext, NewConnection,
 };
 use dunlin_net::{AcceptedConnection, Transport};
-use dunlin_os::socket::{self, AsyncLocalStream};
 use dunlin_process::workers::Workers;
 use dunlin_router::Router;
 use dunlin_session::ServerOptions;
@@ -41,8 +39,6 @@ pub struct MqttEndpoint {
     workers: Workers,
     connections: Arc<ListenerAdmissions>,
     context: Arc<ListenerContext>,
-    /// Settings of the internal connections that receive replies to `POST publish`.
-    reply_context: Arc<ListenerContext>,
     tenant_logins: Arc<TenantLogins>,
 }
 
@@ -63,7 +59,6 @@ impl MqttEndpoint {
             workers,
             connections,
             context: Arc::new(context),
-            reply_context: Arc::new(reply_context()),
             tenant_logins: Arc::default(),
         }
     }
@@ -141,45 +136,6 @@ impl MqttEndpoint {
         let worker = self.connections.connections() as usize;
         self.workers.assign_to(worker, connection);
         Ok(())
-    }
-
-    /// Opens an MQTT connection that may read all topics without a login. The caller limits their number.
-    ///
-    /// # Errors
-    /// The system has no sockets left.
-    pub(crate) fn open_for_reply(&self) -> io::Result<AsyncLocalStream> {
-        let (near, far) = socket::pair()?;
-        let near = socket::register(near)?;
-        let connection = NewConnection {
-            listener: self.reply_context.clone(),
-            accepted: AcceptedConnection::try_from(far)?,
-            admission: self.connections.admit_unchecked(),
-            pre_authenticated: None,
-        };
-        let worker = self.connections.connections() as usize;
-        self.workers.assign_to(worker, connection);
-        Ok(near)
-    }
-}
-
-fn reply_context() -> ListenerContext {
-    let options = ServerOptions {
-        // The API checks the response topic against the configured limits.
-        maximum_topic_levels: usize::MAX,
-        ..ServerOptions::default()
-    };
-    let limits = ConnectionLimits {
-        log_connections: false,
-        client_id_prefix: CLIENT_ID_PREFIX.into(),
-        ..ConnectionLimits::default()
-    };
-    ListenerContext {
-        name: NAME.into(),
-        key: NAME.into(),
-        transport: Transport::plain(),
-        options: ArcSwap::from_pointee(options),
-        access: ArcSwap::from_pointee(AccessPolicy::new(AllowAnonymous::Yes)),
-        limits: ArcSwap::from_pointee(limits),
     }
 }
 

@@ -1,7 +1,8 @@
 //! Stored messages in responses.
 
-use dunlin_api::feeds::{StoredMessage, UserProperty};
+use dunlin_api::feeds::StoredMessage;
 use dunlin_api::messages::Payload;
+use dunlin_api::messages::UserProperty;
 use dunlin_session::{Message, Provenance};
 
 use crate::http::guard::Caller;

@@ -5,7 +5,9 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use dunlin_api::ErrorCode;
-use dunlin_api::messages::{MAX_REPLY_TIMEOUT_MS, Publish, Published};
+use dunlin_api::messages::{
+    MAX_REPLY_TIMEOUT_MS, MAX_USER_PROPERTIES, Publish, Published, RequestProperty,
+};
 use dunlin_codec::{PropertiesBuf, Property, Qos, ReasonCode};
 use dunlin_config::wiring::tenant_quotas;
 use dunlin_connection::PublishRefusal;
@@ -18,7 +20,18 @@ use super::publisher::publish_as_operator;
 use super::request_reply;
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
+use crate::http::request_body::BodyLimits;
 use crate::tenant_scope;
+
+/// Limits of the request body, in which each User Property is an object with two values.
+pub const BODY_LIMITS: BodyLimits = BodyLimits {
+    values: BodyLimits::LARGE.values + 3 * MAX_USER_PROPERTIES,
+    objects: BodyLimits::LARGE.objects + MAX_USER_PROPERTIES,
+    ..BodyLimits::LARGE
+};
+
+/// Start of the names of the User Properties in which the broker records the source and the path of a message.
+const RESERVED_PROPERTY_PREFIX: &str = "dunlin-";
 
 /// Takes the payload out of a request, which may wait long for its reply.
 fn take_payload(request: &mut Publish) -> Result<Vec<u8>, String> {
@@ -56,11 +69,38 @@ fn properties(request: &Publish, limits: &MessageLimits) -> Result<PropertiesBuf
         let added = properties.push(Property::ContentType(kind));
         added.map_err(|error| format!("content_type: {error}"))?;
     }
+    if request.user_properties.len() > MAX_USER_PROPERTIES {
+        return Err(format!(
+            "user_properties: must have at most {MAX_USER_PROPERTIES} entries"
+        ));
+    }
+    for RequestProperty { name, value } in &request.user_properties {
+        if name.starts_with(RESERVED_PROPERTY_PREFIX) {
+            return Err(format!(
+                "user_properties: names that start with {RESERVED_PROPERTY_PREFIX} are reserved"
+            ));
+        }
+        if name.chars().chain(value.chars()).any(is_disallowed) {
+            return Err(
+                "user_properties: must not contain control characters or noncharacters".into(),
+            );
+        }
+        let added = properties.push(Property::UserProperty(name, value));
+        added.map_err(|_| "user_properties: names and values must have at most 65,535 bytes")?;
+    }
     Ok(properties)
+}
+
+/// Returns whether a client may disconnect if a string has this character (MQTT 5, 1.5.4).
+fn is_disallowed(character: char) -> bool {
+    let code = u32::from(character);
+    character.is_control() || code & 0xFFFE == 0xFFFE || (0xFDD0..=0xFDEF).contains(&code)
 }
 
 pub async fn publish(call: &Call, mut request: Publish) -> Answer<Published> {
     tenant_scope::check_name(&call.caller, &request.topic)?;
+    // The default response topic needs no permission, because nobody else has a reason to publish there.
+    let names_response_topic = request.response_topic.is_some();
     if let Some(milliseconds) = request.reply_timeout_ms {
         if !(1..=MAX_REPLY_TIMEOUT_MS).contains(&milliseconds) {
             let what = format!("reply_timeout_ms: must be from 1 to {MAX_REPLY_TIMEOUT_MS}");
@@ -73,14 +113,36 @@ pub async fn publish(call: &Call, mut request: Publish) -> Answer<Published> {
         return Err(reply::bad_request("qos: must be 0, 1 or 2"));
     };
     let limits = MessageLimits::new(&call.admin.config.running().current.config);
+    let max_bytes = call
+        .admin
+        .config
+        .running()
+        .current
+        .config
+        .limits
+        .packet_size
+        .0;
     let topic = limits.check(&request.topic, &payload, qos);
     let topic = topic.map_err(|error| reply::bad_request(&error.to_string()))?;
     let properties = properties(&request, &limits).map_err(|what| reply::bad_request(&what))?;
+    let forwarded = properties.as_properties().as_bytes();
+    let bytes = (request.topic.len() + forwarded.len() + payload.len()) as u64;
+    if !request.user_properties.is_empty() && bytes > max_bytes {
+        let what = format!(
+            "user_properties: the message has {bytes} bytes, but limits.packet_size allows {max_bytes}"
+        );
+        return Err(reply::bad_request(&what));
+    }
+    call.caller.check_topics(&request.topic)?;
+    if names_response_topic {
+        let response_topic = request_reply::full_response_topic(&request);
+        call.caller.check_topics(&response_topic)?;
+    }
     let now = call.admin.router.now().wall;
     let expiry = request.expiry_seconds;
     let message = Publication {
         expires: expiry.map(|seconds| MessageParts::expires_at(seconds, now)),
-        forwarded: properties.as_properties().as_bytes(),
+        forwarded,
         ..Publication::from_server(topic, qos, request.retain, &payload)
     };
     let Some(milliseconds) = request.reply_timeout_ms else {

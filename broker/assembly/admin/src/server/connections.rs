@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use dunlin_api::ErrorCode;
@@ -18,28 +17,33 @@ use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use tokio::io::BufReader;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{Semaphore, SetOnce, mpsc};
 use tokio::task::spawn_local;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until};
 
-use super::acceptor::{Acceptor, Connection, HEAD_TIMEOUT, MAX_CONNECTIONS};
+use super::acceptor::{Acceptor, Connection, HEAD_TIMEOUT};
 use super::https;
 use super::requests::{ConnectionContext, handle};
 use super::startup::Startup;
 use crate::api::dispatch;
 use crate::http::body::Body;
 use crate::http::client_stream;
+use crate::http::places::Places;
 use crate::http::reply::{self, Reply};
 use crate::metrics::exposition;
 use crate::peers::identity;
 use crate::tenant_scope::shares::Slots;
 
-/// Maximum number of admin connections that stream events. The remaining connections stay available for health checks
-/// and other requests.
+/// Number of connections that the system may queue until they are accepted, so that a burst of requests fits. Systems
+/// reduce it to their own maximum.
+const BACKLOG: u32 = 16_384;
+/// Maximum number of admin connections that stream events. The remaining [`Places`] stay available for other requests.
 const MAX_STREAMS: usize = 64;
-/// Time after which an admin connection is closed and its client has to reconnect. Event streams may last longer.
+/// Time after which an admin connection is closed and its client has to reconnect. Event streams and requests that
+/// wait for a reply may last longer.
 const LIFETIME: Duration = Duration::from_secs(60);
 /// Extra time for completing the last response on a connection whose `LIFETIME` has passed. It exceeds the time limits
 /// for request bodies and for replies of other nodes together. Uploads have more time, but involve no other node.
@@ -54,7 +58,7 @@ static TENANT_STREAMS: Slots = Slots::new("event streams", MAX_STREAMS);
 /// # Errors
 /// The address cannot be bound, or the thread that accepts its connections cannot be started.
 pub async fn listen(address: SocketAddr, startup: Rc<Startup>) -> std::io::Result<SocketAddr> {
-    let listener = TcpListener::bind(with_ipv4_fallback(address)).await?;
+    let listener = bind(with_ipv4_fallback(address))?;
     let address = listener.local_addr()?;
     let thread = accept_thread::start("accept-admin")?;
     let listener = {
@@ -63,16 +67,29 @@ pub async fn listen(address: SocketAddr, startup: Rc<Startup>) -> std::io::Resul
     };
     startup.address.set(Some(address));
     startup.probes.update(startup.health());
-    let (main_thread, connections) = mpsc::channel(MAX_CONNECTIONS);
+    let (main_thread, connections) = mpsc::unbounded_channel();
     let acceptor = Arc::new(Acceptor {
         tls: startup.tls.clone(),
         probes: startup.probes.clone(),
+        budget: startup.budget.clone(),
         main_thread,
+        evictable: Mutex::default(),
     });
     thread.spawn(acceptor.run(listener));
     spawn_local(update_health(startup.clone()));
     spawn_local(receive(connections, startup));
     Ok(address)
+}
+
+fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    // On Windows, this option would let other processes take over the address.
+    socket.set_reuseaddr(cfg!(unix))?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 /// Runs the health checks whenever the thread that answers them asks. Never returns.
@@ -84,22 +101,23 @@ async fn update_health(startup: Rc<Startup>) {
 }
 
 /// Starts a task for each accepted connection.
-async fn receive(mut connections: mpsc::Receiver<Connection>, startup: Rc<Startup>) {
+async fn receive(mut connections: mpsc::UnboundedReceiver<Connection>, startup: Rc<Startup>) {
+    let places = Arc::new(Places::default());
     let streams = Arc::new(Semaphore::new(MAX_STREAMS));
     while let Some(Connection {
         stream,
         address,
         is_encrypted,
-        is_authenticated,
-        mut place,
+        ticket,
     }) = connections.recv().await
     {
         let context = ConnectionContext {
             address,
             startup: startup.clone(),
-            is_authenticated,
+            place: places.take().await,
             stream_reader: SetOnce::new(),
         };
+        drop(ticket);
         let streams = streams.clone();
         spawn_local(async move {
             // When the token of a streaming response is revoked, the response normally ends with an error event. That
@@ -109,10 +127,11 @@ async fn receive(mut connections: mpsc::Receiver<Connection>, startup: Rc<Startu
                 sleep(REVOKED_STREAM_TIMEOUT).await;
             };
             tokio::select! {
-                () = place.closed() => {}
+                () = context.place.wait_until_closed() => {}
                 () = revoked => {}
                 () = serve(stream, is_encrypted, &context, streams) => {}
             }
+            context.place.close();
         });
     }
 }
@@ -140,7 +159,7 @@ async fn serve(
                 Err(refusal) => return Ok(refuse_stream(refusal)),
             }
             // The slots already keep a tenant from occupying all connections with streams.
-            context.is_authenticated.store(true, Relaxed);
+            context.place.set_authenticated();
             stream_duration.set(stream.max_duration());
         }
         Ok::<_, Infallible>(reply)
@@ -152,14 +171,22 @@ async fn serve(
         .with_upgrades();
     let mut connection = std::pin::pin!(connection);
     let outcome = tokio::select! {
-        outcome = connection.as_mut() => Ok(outcome),
+        outcome = connection.as_mut() => outcome,
         () = sleep(LIFETIME) => {
             connection.as_mut().graceful_shutdown();
-            let last = stream_duration.get() + LAST_RESPONSE_TIMEOUT;
-            timeout(last, connection).await
+            let time_is_up = async {
+                sleep(stream_duration.get() + LAST_RESPONSE_TIMEOUT).await;
+                if let Some(deadline) = context.place.reply_deadline() {
+                    sleep_until(deadline + LAST_RESPONSE_TIMEOUT).await;
+                }
+            };
+            tokio::select! {
+                outcome = connection => outcome,
+                () = time_is_up => Ok(()),
+            }
         }
     };
-    if let Ok(Err(error)) = outcome {
+    if let Err(error) = outcome {
         tracing::debug!(%error, "a connection to the admin address failed");
     }
 }

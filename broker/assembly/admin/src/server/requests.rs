@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use dunlin_api::ErrorCode;
-use hyper::body::Incoming;
+use dunlin_api::messages::PUBLISH;
+use hyper::body::{Body as _, Incoming};
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::{Method, Request, StatusCode};
 use tokio::sync::SetOnce;
@@ -18,7 +18,9 @@ use crate::api::dispatch;
 use crate::context::Admin;
 use crate::http::body::Body;
 use crate::http::guard::{self, Caller, Refusal};
+use crate::http::places::Place;
 use crate::http::reply::{self, Reply};
+use crate::messages::publish::BODY_LIMITS;
 use crate::metrics::exposition;
 use crate::{page, sign_in};
 
@@ -26,8 +28,7 @@ use crate::{page, sign_in};
 pub struct ConnectionContext {
     pub address: SocketAddr,
     pub startup: Rc<Startup>,
-    /// Whether any request on the connection was authenticated.
-    pub is_authenticated: Arc<AtomicBool>,
+    pub place: Arc<Place>,
     /// Caller that reads an event stream on the connection, once there is one.
     pub stream_reader: SetOnce<(Rc<Admin>, Caller)>,
 }
@@ -73,7 +74,8 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
         return mqtt::handle(admin, request, address);
     }
     if let Some(step) = path.strip_prefix(sign_in::steps::PATH) {
-        return sign_in::steps::handle(admin, step, request, address).await;
+        // Unless large futures are boxed, every connection has room for them, also while it waits for a reply.
+        return Box::pin(sign_in::steps::handle(admin, step, request, address)).await;
     }
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
     if is_read
@@ -83,17 +85,20 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
     {
         return exposition::handle(admin).await;
     }
-    let caller = match authenticate(admin, &request, address).await {
+    let caller = match Box::pin(authenticate(admin, &request, address)).await {
         Ok(caller) => caller,
         Err(refusal) => return refusal.reply(),
     };
     // A tenant must not occupy all connections, so its connections can be evicted like those without a token.
     if caller.tenant.is_none() {
-        context.is_authenticated.store(true, Relaxed);
+        context.place.set_authenticated();
     }
     let mut reply = match (request.method(), path.as_str()) {
         (&Method::GET | &Method::HEAD, "/metrics") => metrics(admin, &caller).await,
         (_, "/metrics") => reply::method_not_allowed("GET, HEAD"),
+        (&Method::POST, path) if path.strip_prefix("/api/v1/") == Some(PUBLISH.contract.path) => {
+            publish(admin, &caller, &context.place, request).await
+        }
         (_, path) if path.starts_with("/api/v1/") => {
             dispatch::handle(admin.clone(), caller.clone(), request).await
         }
@@ -117,6 +122,35 @@ pub async fn handle(context: &ConnectionContext, request: Request<Incoming>) -> 
         if context.stream_reader.set((admin.clone(), caller)).is_err() {
             return reply::bad_request("each event stream needs its own connection");
         }
+    }
+    reply
+}
+
+/// Handles a publish request, which may wait long for its reply.
+async fn publish(
+    admin: &Rc<Admin>,
+    caller: &Caller,
+    place: &Arc<Place>,
+    mut request: Request<Incoming>,
+) -> Reply {
+    let headers = request.headers().iter();
+    let header_bytes: usize = headers
+        .map(|(name, value)| name.as_str().len() + value.len())
+        .sum();
+    place.start_publish(header_bytes + request.uri().query().map_or(0, str::len));
+    // With a reservation, the connection makes room for the next one of a burst even before its body has arrived. A
+    // request that gets none now tries again later, and only needs one to wait for a reply.
+    let is_allowed = dispatch::find(&Method::POST, PUBLISH.contract.path)
+        .is_ok_and(|(route, _)| dispatch::check_role(caller, route).is_ok());
+    if is_allowed && let Some(bytes) = request.body().size_hint().exact() {
+        let bytes = bytes.min(BODY_LIMITS.bytes as u64) as usize;
+        let _ = admin.waiting_requests.reserve(place, caller, bytes);
+    }
+    request.extensions_mut().insert(place.clone());
+    let mut reply = dispatch::handle(admin.clone(), caller.clone(), request).await;
+    if !place.finish_publish(reply.body().size_hint().lower()) {
+        let close = HeaderValue::from_static("close");
+        reply.headers_mut().insert(CONNECTION, close);
     }
     reply
 }

@@ -3,7 +3,7 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use dunlin_cluster_runtime::{Cluster, CopierRequests, StartupWaitReason, WaitAnswer, WaitRequest};
 use dunlin_config::{AdminToken, Config};
@@ -19,6 +19,7 @@ use super::waiting_tokens::WaitingTokens;
 use crate::clients::bans;
 use crate::context::tokens::created_admin_token;
 use crate::context::{Admin, AdminTls, open_metrics};
+use crate::http::budget::Budget;
 use crate::http::credentials::Credentials;
 use crate::http::guard;
 use crate::http::reply::Reply;
@@ -49,6 +50,8 @@ pub struct Startup {
     /// TLS configuration of the admin address.
     pub tls: AdminTls,
     pub(super) probes: Arc<Probes>,
+    /// Budget for the connections that are being accepted, once the broker has started.
+    pub(super) budget: Arc<OnceLock<Arc<Budget>>>,
     admin: OnceCell<Rc<Admin>>,
 }
 
@@ -84,6 +87,7 @@ impl Startup {
             address: Cell::default(),
             tls: AdminTls::default(),
             probes: Arc::default(),
+            budget: Arc::default(),
             admin: OnceCell::new(),
         }
     }
@@ -114,6 +118,8 @@ impl Startup {
         spawn_local(alarm_checks::run(admin.clone()));
         spawn_local(backup_schedule::run(admin.clone()));
         spawn_local(settings::tokens::run(admin.clone()));
+        let budget = &admin.waiting_requests.budget;
+        self.budget.get_or_init(|| budget.clone());
         let is_first = self.admin.set(admin).is_ok();
         debug_assert!(is_first, "the broker starts only once");
         self.probes.update(self.health());

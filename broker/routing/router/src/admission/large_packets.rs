@@ -182,6 +182,26 @@ impl LargePackets {
         })
     }
 
+    /// Counts memory that the caller is about to allocate, until a measurement includes it. Returns `false` if it would
+    /// take the process to high memory pressure, or if a waiting packet could use it.
+    pub fn try_charge(&self, bytes: u64) -> bool {
+        let mut state = self.0.lock();
+        let Some(last) = state.last else {
+            return true;
+        };
+        let is_free = state.stays_below_high_pressure(last, bytes)
+            && state.ticket_of_next_packet_to_admit().is_none();
+        if is_free {
+            state.completed_bytes += bytes;
+        }
+        is_free
+    }
+
+    /// Returns `limits.memory`, or `None` if memory isn't limited or can't be measured.
+    pub fn limit_bytes(&self) -> Option<u64> {
+        self.0.lock().last.map(|last| last.limit_bytes)
+    }
+
     fn enqueue(
         self: &Arc<Self>,
         state: &mut State,
@@ -397,14 +417,19 @@ impl State {
     /// Returns whether `bytes` can be reserved in addition to the memory that other large packets have reserved. The
     /// caller has checked that `bytes` alone fit into `limits.memory`.
     fn has_room(&self, bytes: u64) -> bool {
-        let other_bytes = self.open_bytes + self.completed_bytes + self.settling_bytes;
         // If other packets hold reservations, this packet waits for them instead of taking the process to high memory
         // pressure, at which new persistent sessions are refused.
-        let fits = |last: MemoryMeasurement| {
-            last.used_bytes + other_bytes + bytes
-                <= MemoryPressure::high_pressure_bytes(last.limit_bytes)
-        };
-        other_bytes == 0 || self.last.is_none_or(fits)
+        let fits = |last| self.stays_below_high_pressure(last, bytes);
+        self.reserved_bytes() == 0 || self.last.is_none_or(fits)
+    }
+
+    fn stays_below_high_pressure(&self, last: MemoryMeasurement, bytes: u64) -> bool {
+        last.used_bytes + self.reserved_bytes() + bytes
+            <= MemoryPressure::high_pressure_bytes(last.limit_bytes)
+    }
+
+    fn reserved_bytes(&self) -> u64 {
+        self.open_bytes + self.completed_bytes + self.settling_bytes
     }
 
     fn wake_all(&self) {
@@ -425,6 +450,16 @@ mod tests {
             copies: 3,
             is_store_busy,
         });
+    }
+
+    #[test]
+    fn a_charge_counts_until_a_measurement_includes_it() {
+        let packets = with_use(500);
+        assert!(packets.try_charge(300));
+        assert!(!packets.try_charge(51));
+        measure(&packets, 600, false);
+        measure(&packets, 600, false);
+        assert!(packets.try_charge(250));
     }
 
     fn with_use(used_bytes: u64) -> Arc<LargePackets> {

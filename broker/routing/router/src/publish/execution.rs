@@ -144,7 +144,9 @@ impl FanOut {
                     GroupOutcome::Denied | GroupOutcome::Full => refused.push(group),
                 }
             }
-            LocalDelivery::Observer(observer) => observer.record(message),
+            LocalDelivery::Observer(observer) => {
+                published.matched += usize::from(observer.record(message));
+            }
         });
         for group in refused {
             if let Some(forwarder) = &mut self.forwarder {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dunlin_journal::{SubscriptionFlags, SubscriptionState};
 use dunlin_metrics::{Counter, WorkerCounters};
+use dunlin_session::Message;
 use dunlin_topic::SubscriptionBuf;
 
 use super::Router;
@@ -133,6 +134,22 @@ impl Router {
             self.subscriptions.clone(),
             subscription,
             self.next_unique_id(),
+            None,
+        )
+    }
+
+    /// Like [`observe`](Self::observe), but passes each message to `receive`, which returns whether it counts as a
+    /// recipient. It runs on the publisher's thread, so it must be quick and must not use the router.
+    pub fn receive(
+        &self,
+        subscription: SubscriptionBuf,
+        receive: impl Fn(&Message) -> bool + Send + Sync + 'static,
+    ) -> ObserverHandle {
+        ObserverHandle::new(
+            self.subscriptions.clone(),
+            subscription,
+            self.next_unique_id(),
+            Some(Box::new(receive)),
         )
     }
 }

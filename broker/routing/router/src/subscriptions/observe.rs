@@ -1,21 +1,24 @@
 //! Start and end of observations.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 
 use dunlin_codec::Qos;
 use dunlin_topic::SubscriptionBuf;
 
-use super::observer::{ObservedTopic, Observer};
+use super::observer::{ObservedTopic, Observer, Receive};
 use super::subscribe::Subscriptions;
 use super::target::Target;
-use crate::ports::LocalSubscriptionAnnouncement;
+use crate::ports::{Barrier, LocalSubscriptionAnnouncement};
 
 /// Handle of an observer. Dropping it ends the observation.
 pub struct ObserverHandle {
     subscriptions: Arc<Subscriptions>,
     subscription: SubscriptionBuf,
     observer: Arc<Observer>,
+    barrier: Barrier,
 }
 
 impl ObserverHandle {
@@ -24,24 +27,38 @@ impl ObserverHandle {
         subscriptions: Arc<Subscriptions>,
         subscription: SubscriptionBuf,
         key: u64,
+        receive: Option<Receive>,
     ) -> Self {
-        let observer = Arc::new(Observer::new(key));
+        let observer = Arc::new(Observer::new(key, receive));
         let filter = subscription.as_subscription().filter;
         let target = Target::Observer(observer.clone());
         subscriptions.index.insert(filter, target);
+        let mut barrier = Barrier::default();
         if let Some(cluster) = subscriptions.cluster() {
             let interest = LocalSubscriptionAnnouncement {
                 qos: Qos::AtMostOnce,
                 is_persistent: false,
                 replaces: false,
             };
-            cluster.subscribed("", &subscription, interest);
+            barrier = cluster.subscribed("", &subscription, interest);
         }
         ObserverHandle {
             subscriptions,
             subscription,
             observer,
+            barrier,
         }
+    }
+
+    /// Waits until the other nodes forward matching messages, as SUBACK does.
+    pub async fn wait_until_announced(&self) {
+        poll_fn(|context| match self.subscriptions.cluster() {
+            Some(cluster) if cluster.wake_on_barrier(self.barrier, context.waker()) => {
+                Poll::Pending
+            }
+            _ => Poll::Ready(()),
+        })
+        .await;
     }
 
     /// Returns and clears the newest unread message of each topic.

@@ -1,7 +1,7 @@
-//! Observation of published messages without a subscription, for the dashboard.
+//! Observation of published messages without a session.
 //!
-//! Observers see only the newest message of each topic. Publishers never wait for them. They don't count as recipients
-//! on their own node, and store nothing.
+//! The observers of the dashboard see only the newest message of each topic, and don't count as recipients on their own
+//! node. Others pass each message to a function. Publishers never wait for observers, and these store nothing.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -12,12 +12,17 @@ use parking_lot::Mutex;
 /// Maximum number of topics with unread messages per observer. Further topics are ignored.
 const MAX_TOPICS: usize = 10_000;
 
+/// Function that gets each message of an observer, and returns whether it takes the message.
+pub(crate) type Receive = Box<dyn Fn(&Message) -> bool + Send + Sync>;
+
 /// Observer of published messages, with the messages that it has not read yet.
 pub struct Observer {
     /// Key in the topic index, unique among sessions, shared subscriptions and observers.
     key: u64,
     // Locked to record each message that matches the observer's filter, and to read the recorded messages.
     unread: Mutex<HashMap<Box<str>, ObservedTopic>>,
+    /// Function that gets the messages instead of `unread`.
+    receive: Option<Receive>,
 }
 
 /// Newest message of a topic that an observer has not read yet, and the number of its unread messages.
@@ -31,10 +36,11 @@ pub struct ObservedTopic {
 
 impl Observer {
     /// Creates an observer. `key` is unique among sessions, shared subscriptions and observers.
-    pub(super) fn new(key: u64) -> Self {
+    pub(super) fn new(key: u64, receive: Option<Receive>) -> Self {
         Observer {
             key,
             unread: Mutex::default(),
+            receive,
         }
     }
 
@@ -47,7 +53,11 @@ impl Observer {
         std::mem::take(&mut *self.unread.lock())
     }
 
-    pub(crate) fn record(&self, message: &Message) {
+    /// Passes a message to the observer. Returns whether the observer counts as its recipient.
+    pub(crate) fn record(&self, message: &Message) -> bool {
+        if let Some(receive) = &self.receive {
+            return receive(message);
+        }
         let mut unread = self.unread.lock();
         if let Some(unread) = unread.get_mut(message.topic()) {
             unread.message = message.clone();
@@ -56,6 +66,7 @@ impl Observer {
             let message = message.clone();
             unread.insert(message.topic().into(), ObservedTopic { message, count: 1 });
         }
+        false
     }
 }
 

@@ -16,7 +16,7 @@ pub enum Target {
     Partition(Arc<PartitionTarget>),
     /// Shared subscription: one of its members gets each message.
     Group(Arc<Group>),
-    /// Observer that records matching messages for the dashboard. It doesn't count as a subscriber.
+    /// Observer of matching messages, which has no session.
     Observer(Arc<Observer>),
 }
 

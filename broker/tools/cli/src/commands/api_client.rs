@@ -5,6 +5,7 @@ pub mod calls;
 use std::cell::Cell;
 use std::io::{self, BufReader, Read};
 use std::sync::Arc;
+use std::time::Duration;
 
 use dunlin_api::ErrorCode;
 use dunlin_http_client::http::StatusCode;
@@ -33,6 +34,8 @@ pub struct ApiClient {
     credentials: Credentials,
     /// Whether the broker has answered a request of this client.
     has_answered: Cell<bool>,
+    /// Time for which requests ask the broker to wait before it answers.
+    wait: Duration,
 }
 
 /// Failure of a request that changes something.
@@ -80,7 +83,14 @@ impl ApiClient {
             endpoint,
             credentials: Credentials::new(None, Default::default),
             has_answered: Cell::new(false),
+            wait: Duration::ZERO,
         }
+    }
+
+    /// Extends the time limit for responses, for requests that ask the broker to wait.
+    #[must_use]
+    pub fn with_wait(self, wait: Duration) -> Self {
+        ApiClient { wait, ..self }
     }
 
     fn find(options: &ApiOptions, lookup: BrokerLookup) -> Result<Self> {
@@ -89,6 +99,7 @@ impl ApiClient {
             endpoint,
             credentials,
             has_answered: Cell::new(false),
+            wait: Duration::ZERO,
         })
     }
 
@@ -153,7 +164,11 @@ impl ApiClient {
         }
         let body = body.map_or(String::new(), Value::to_string);
         let request = request.body(Some(body.into()))?;
-        let liveness = Arc::new(Liveness::new(method != "GET", self.has_answered.get()));
+        let liveness = Arc::new(Liveness::new(
+            method != "GET",
+            self.has_answered.get(),
+            self.wait,
+        ));
         let (head, body) = self.endpoint.send(&request, liveness)?.into_parts();
         self.has_answered.set(true);
         Ok((head.status, BufReader::new(body)))

@@ -27,15 +27,18 @@ pub struct Liveness {
     is_change: bool,
     /// Whether the broker has answered an earlier request.
     has_answered: bool,
+    /// Time for which the request asks the broker to wait, in addition to [`SILENCE_TIMEOUT`].
+    wait: Duration,
     /// Time limit for the response to a probe, or `None` to send no probes.
     probe_timeout: Mutex<Option<Duration>>,
 }
 
 impl Liveness {
-    pub fn new(is_change: bool, has_answered: bool) -> Self {
+    pub fn new(is_change: bool, has_answered: bool, wait: Duration) -> Self {
         Self {
             is_change,
             has_answered,
+            wait,
             probe_timeout: Mutex::new(Some(PROBE_TIMEOUT)),
         }
     }
@@ -66,7 +69,7 @@ impl Watchdog for Liveness {
     }
 
     fn on_silence(&self, broker: SocketAddr, silence: Duration) -> io::Result<()> {
-        if silence >= SILENCE_TIMEOUT {
+        if silence >= SILENCE_TIMEOUT + self.wait {
             return Err(ErrorKind::TimedOut.into());
         }
         let Some(timeout) = *self.probe_timeout.lock() else {
