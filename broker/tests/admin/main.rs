@@ -21,6 +21,7 @@ mod mqtt;
 mod opentelemetry;
 mod permissions;
 mod problems;
+mod publish_denied;
 mod publish_limits;
 mod publish_replies;
 mod refused;

@@ -99,6 +99,7 @@ const CLOSED_TO_TENANTS: &str = "
     read    GET    plugins/shadows
     operate POST   plugins/{name}/reload
     read    GET    recipients
+    admin   POST   recipients
     operate POST   reload
     operate POST   reload/check
     admin   POST   rules/preview

@@ -10,6 +10,7 @@ mod mosquitto;
 mod purging;
 mod rejections;
 mod reloading;
+mod replies;
 mod restarts;
 mod retained;
 mod skipping;

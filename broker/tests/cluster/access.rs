@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use dunlin_codec::{Connect, Qos, ReasonCode, Version};
+use dunlin_testkit::managed::succeed;
 use dunlin_testkit::{Client, Daemon, Wait};
+use serde_json::json;
 use tempfile::NamedTempFile;
 
 use crate::nodes::three_nodes_with;
@@ -95,4 +97,35 @@ fn a_shared_message_reaches_the_node_whose_member_may_read_it() {
     Wait::seconds(30)
         .every_ms(100)
         .matching(dropped, |count| *count == 24);
+}
+
+#[test]
+fn the_api_reports_denied_subscribers_of_all_nodes_as_dropped() {
+    let (nodes, _acl) = cluster("pattern read cmd/%u\n");
+    let subscribe = |at: usize, user: &str, filter: &str| {
+        let mut client = connect(&nodes[at], user);
+        client.subscribe(filter, Qos::AtLeastOnce);
+        client
+    };
+    subscribe(1, "offline", "cmd/+").disconnect();
+    let _online = subscribe(1, "online", "cmd/+");
+    let _members = [0, 2].map(|at| subscribe(at, &format!("u{at}"), "$share/g/cmd/+"));
+    for node in &nodes {
+        for (topic, qos, dropped) in [
+            ("cmd/online", 0, 2),
+            ("cmd/u0", 0, 2),
+            ("cmd/u2", 0, 2),
+            ("cmd/other", 0, 3),
+            ("cmd/other", 1, 3),
+            ("cmd/other", 2, 3),
+        ] {
+            let body = json!({ "topic": topic, "qos": qos });
+            let expected = json!({ "matched": 3, "dropped": dropped, "reason_code": 0 });
+            // On a busy machine, a node may answer too late.
+            Wait::seconds(30).every_ms(100).matching(
+                || succeed(node, "POST", "publish", &body),
+                |answer| *answer == expected,
+            );
+        }
+    }
 }

@@ -4,6 +4,7 @@ pub mod drops;
 pub mod payload;
 pub mod publish;
 mod publisher;
+pub mod readers;
 mod request_reply;
 pub mod retained;
 pub mod sparkplug;

@@ -15,6 +15,7 @@ use dunlin_os::socket::LocalStream;
 use dunlin_process::workers::Workers;
 use dunlin_router::MountPoints;
 use dunlin_session::ServerOptions;
+use dunlin_topic::MountPoint;
 
 /// Creates a [`Connector`] for each remote system, and for the other nodes of the cluster.
 pub struct ConnectorFactory {
@@ -29,6 +30,8 @@ pub struct Connector {
     number: usize,
     connections: Arc<ListenerAdmissions>,
     context: Arc<ListenerContext>,
+    /// Mount points of the broker's listeners.
+    mount_points: ArcSwap<Vec<MountPoint>>,
 }
 
 /// Settings of a remote system's connections that are not derived from the broker's general configuration.
@@ -70,7 +73,9 @@ impl ConnectorFactory {
         terms: RemoteSystemConnectionSettings,
     ) -> Arc<Connector> {
         let options = terms.server_options(config);
-        self.connector_with(label, number, terms.access, options, limits(config))
+        let connector = self.connector_with(label, number, terms.access, options, limits(config));
+        connector.set_mount_points(config);
+        connector
     }
 
     /// Creates the connector for connections from other nodes of the cluster. `window` limits the messages in flight on
@@ -118,6 +123,7 @@ impl ConnectorFactory {
             number,
             connections: self.connections.clone(),
             context: Arc::new(context),
+            mount_points: ArcSwap::default(),
         })
     }
 }
@@ -153,6 +159,16 @@ impl Connector {
         self.context.options.load_full()
     }
 
+    /// Returns the longest mount point of a listener that contains a topic, or an empty one.
+    pub fn mount_point_of(&self, topic: &str) -> MountPoint {
+        let all = self.mount_points.load();
+        let containing = all
+            .iter()
+            .filter(|prefix| prefix.contains(topic.as_bytes()));
+        let longest = containing.max_by_key(|prefix| prefix.len());
+        longest.cloned().unwrap_or_default()
+    }
+
     /// Replaces the managed rules in the access policy.
     pub fn set_managed(&self, managed: &ManagedAccess) {
         let access = &self.context.access;
@@ -172,6 +188,13 @@ impl Connector {
         context.limits.store(Arc::new(limits(config)));
         // Store the access policy last: connections that notice a new policy then read the new limits, too.
         context.access.store(Arc::new(terms.access));
+        self.set_mount_points(config);
+    }
+
+    fn set_mount_points(&self, config: &Config) {
+        let listeners = config.listeners.iter();
+        let all = listeners.map(|listener| MountPoint::new(&listener.mount_point));
+        self.mount_points.store(Arc::new(all.collect()));
     }
 }
 

@@ -22,7 +22,7 @@ use dunlin_router::{
 };
 use dunlin_sdk::sparkplug::LazyBirth;
 use dunlin_session::Message;
-use dunlin_topic::{LEVELS_CEILING, SubscriptionBuf, TopicName};
+use dunlin_topic::{LEVELS_CEILING, MountPoint, SubscriptionBuf, TopicName};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -306,6 +306,10 @@ impl LocalBroker for SystemSession {
                 && !planned.queue.is_full
                 && session.is_some_and(|session| session.is_stored())
         })
+    }
+
+    fn mount_point_of(&self, topic: &str) -> MountPoint {
+        self.connector.mount_point_of(topic)
     }
 
     fn birth(&self, topic: &str) -> Option<LazyBirth> {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use dunlin_codec::Qos;
-use dunlin_topic::{Subscription, TopicError, TopicFilter, TopicName};
+use dunlin_topic::{LEVELS_CEILING, MountPoint, Subscription, TopicError, TopicFilter, TopicName};
 
 use crate::error::SettingsError;
 
@@ -188,6 +188,48 @@ impl Topics {
         }
         matched.then_some(topic.as_str().into())
     }
+
+    /// Returns the Response Topic that a request from the broker `from` gets on the other broker: the topic from which a
+    /// rule forwards the reply to `topic`. Returns `None` if the Response Topic stays as it is.
+    ///
+    /// `caller` and `responder` are the mount points that contain the topic of the request on the two brokers. Brokers
+    /// don't add a mount point to a Response Topic, so its part of a prefix is left out.
+    pub fn rename_response_topic(
+        &self,
+        from: BrokerSide,
+        topic: &str,
+        caller: &MountPoint,
+        responder: &MountPoint,
+    ) -> Option<String> {
+        let to = from.opposite();
+        let mut renamed = None;
+        for rule in self.rules.iter().filter(|rule| rule.forwards_from(to)) {
+            let own = rule.on_side(from).prefix.as_str();
+            let other = rule.on_side(to).prefix.as_str();
+            let is_forwarded = |rest: &str| {
+                let reply = [other, rest].concat();
+                TopicName::new_bounded(&reply, LEVELS_CEILING)
+                    .ok()
+                    .and_then(|reply| self.rename(to, reply))
+                    .is_some_and(|back| back.strip_prefix(own) == Some(rest))
+            };
+            let visible_own = caller.strip_prefix(own);
+            let visible_other = responder.strip_prefix(other);
+            // The caller has already named the topic of the other broker.
+            if visible_other.len() > visible_own.len()
+                && topic.strip_prefix(visible_other).is_some_and(is_forwarded)
+            {
+                return None;
+            }
+            if renamed.is_none()
+                && let Some(rest) = topic.strip_prefix(visible_own)
+                && is_forwarded(rest)
+            {
+                renamed = Some([visible_other, rest].concat());
+            }
+        }
+        renamed.filter(|renamed| !renamed.is_empty() && renamed != topic)
+    }
 }
 
 impl BrokerSide {
@@ -327,6 +369,85 @@ mod tests {
         let back = renamed(&topics, BrokerSide::Remote, "third/c");
         assert_eq!(back.as_deref(), Some("c"));
         assert_eq!(renamed(&topics, BrokerSide::Remote, "c"), None);
+    }
+
+    /// Checks the Response Topics of requests whose topic is in `mount_point` on the local broker.
+    fn expect_response_topics(
+        rules: &[TopicRule],
+        mount_point: &str,
+        cases: &[(BrokerSide, &str, &str)],
+    ) {
+        let topics = Topics::new(rules).unwrap();
+        let local = MountPoint::new(mount_point);
+        let remote = MountPoint::default();
+        for &(from, topic, expected) in cases {
+            let renamed = match from {
+                BrokerSide::Local => topics.rename_response_topic(from, topic, &local, &remote),
+                BrokerSide::Remote => topics.rename_response_topic(from, topic, &remote, &local),
+            };
+            let renamed = renamed.as_deref().unwrap_or(topic);
+            assert_eq!(renamed, expected, "{from:?} {topic}");
+        }
+    }
+
+    #[test]
+    fn a_response_topic_follows_the_rule_that_forwards_the_reply() {
+        let rules = [
+            rule("replies/#", Direction::Out, "", "site-7/"),
+            rule("answers/+", Direction::In, "cloud/", "far/"),
+            rule("", Direction::Out, "state", "states/7"),
+            rule("#", Direction::Out, "replies/", "hidden/"),
+        ];
+        let cases = [
+            (BrokerSide::Remote, "site-7/replies/1", "replies/1"),
+            (BrokerSide::Remote, "states/7", "state"),
+            (BrokerSide::Local, "cloud/answers/1", "far/answers/1"),
+            // No rule forwards a reply to these topics.
+            (BrokerSide::Remote, "replies/1", "replies/1"),
+            (BrokerSide::Remote, "site-7/other", "site-7/other"),
+            (BrokerSide::Remote, "site-7/", "site-7/"),
+            (BrokerSide::Remote, "states/70", "states/70"),
+            (BrokerSide::Remote, "hidden/1", "hidden/1"),
+            (BrokerSide::Remote, "far/answers/1", "far/answers/1"),
+            (BrokerSide::Local, "replies/1", "replies/1"),
+            (BrokerSide::Local, "cloud/answers/1/2", "cloud/answers/1/2"),
+        ];
+        expect_response_topics(&rules, "", &cases);
+    }
+
+    #[test]
+    fn a_response_topic_does_not_get_a_prefix_twice() {
+        let cases = [
+            (BrokerSide::Local, "r", "site/r"),
+            (BrokerSide::Local, "site/r", "site/r"),
+            (BrokerSide::Remote, "site/r", "r"),
+            (BrokerSide::Remote, "r", "r"),
+        ];
+        expect_response_topics(&[rule("#", Direction::Both, "", "site/")], "", &cases);
+        // The response topic would be too long.
+        let long = "r".repeat(usize::from(u16::MAX));
+        let cases = [(BrokerSide::Local, long.as_str(), long.as_str())];
+        expect_response_topics(&[rule("#", Direction::Both, "", "site/")], "", &cases);
+    }
+
+    #[test]
+    fn a_response_topic_has_no_mount_point() {
+        let rules = [
+            rule("#", Direction::Both, "$tenant/a/", "a/"),
+            rule("#", Direction::Both, "$tenant/b/", "b/"),
+            rule("#", Direction::Both, "plant/", ""),
+        ];
+        let cases = [
+            (BrokerSide::Local, "r", "b/r"),
+            (BrokerSide::Local, "b/r", "b/r"),
+            (BrokerSide::Remote, "b/r", "r"),
+        ];
+        expect_response_topics(&rules, "$tenant/b/", &cases);
+        let cases = [
+            (BrokerSide::Local, "r", "r"),
+            (BrokerSide::Remote, "r", "r"),
+        ];
+        expect_response_topics(&rules, "plant/", &cases);
     }
 
     #[test]

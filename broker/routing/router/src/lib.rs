@@ -114,6 +114,7 @@ pub use publish::burst::PublishedBurst;
 pub use publish::delay::{Delayed, Obstacle};
 pub use publish::dispatch::Dispatch;
 pub use publish::plan::RetainedPlan;
+pub use publish::readers::{GroupStores, Readers, RemoteReaders};
 pub use publish::routing_plan::{
     NodeDelivery, NodeDeliveryState, PlannedGroup, PlannedSession, QueueState, RoutingPlan,
     ShareTarget,

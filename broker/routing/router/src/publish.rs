@@ -10,6 +10,7 @@ pub mod fan_out;
 mod keyless;
 pub mod member_choice;
 pub mod plan;
+pub mod readers;
 pub mod reassignment;
 pub mod routing_plan;
 pub mod shared;

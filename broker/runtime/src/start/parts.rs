@@ -179,6 +179,7 @@ impl Parts {
             feeds: core.feeds,
             topic_history: core.topic_history,
             live_stats: LiveStats::default(),
+            reader_counts: Default::default(),
             is_stopping: Cell::new(false),
             cluster_problems: RefCell::default(),
             other_nodes_capacity: Cell::default(),

@@ -1,6 +1,7 @@
 //! Explanations of whether a message would be delivered.
 
-use crate::operation::Operation;
+use crate::Anything;
+use crate::operation::{Audit, Operation, Role};
 use crate::parameter::{NODE, Parameter, ParameterType};
 
 pub const EXPLAIN: Operation<(), Explanation> = Operation::get(
@@ -15,6 +16,13 @@ pub const RECIPIENTS: Operation<(), Recipients> = Operation::get(
     "Clients, bridges, webhooks, queues and streams on one node that get a message, with the state of their queues",
 )
 .parameters(&[TOPIC, NODE]);
+
+pub const COUNT_READERS: Operation<Anything, Anything> = Operation::post(
+    "recipients",
+    "Numbers of subscribers that may and may not read published messages; only for nodes",
+)
+.role(Role::Admin)
+.audit(Audit::Unrecorded);
 
 const PARAMETERS: &[Parameter] = &[
     Parameter::text("client", "Client ID").required(),

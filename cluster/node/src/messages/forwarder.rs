@@ -415,6 +415,11 @@ impl ports::Forwarder for Forwarder {
             .any(|link| link.store.get() == store_id && link.stage() == Stage::Silent)
     }
 
+    fn stores_of_group(&self, subscription: &str) -> Vec<u16> {
+        let group = self.routing.groups.get(subscription);
+        group.map(|group| group.store_ids()).unwrap_or_default()
+    }
+
     fn replace_retained(&mut self, message: &MessageParts<'_>, stamp: u64) {
         let routing = self.routing.clone();
         for link in routing.links.load().values().filter(|link| link.is_up()) {

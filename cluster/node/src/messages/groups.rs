@@ -139,6 +139,12 @@ impl RemoteGroup {
         self.stores.load().len()
     }
 
+    /// Returns the IDs of the session stores on other nodes that have members of this shared subscription.
+    pub fn store_ids(&self) -> Vec<u16> {
+        let stores = self.stores.load();
+        stores.iter().map(|store| store.id.get()).collect()
+    }
+
     /// Returns the round-robin position for the next message and advances it. The position selects among session stores
     /// with the same preference.
     pub fn next_turn(&self) -> usize {

@@ -133,11 +133,12 @@ fn queues_and_streams() -> Vec<Route> {
 
 fn diagnosis() -> Vec<Route> {
     use crate::explain::recipients;
-    use crate::messages::trace;
+    use crate::messages::{readers, trace};
     use crate::{explain, rules};
     vec![
         merged(api::explain::EXPLAIN, explain::explain, explain::best_reply),
         plain(api::explain::RECIPIENTS, recipients::list),
+        json(api::explain::COUNT_READERS, readers::respond).limits(readers::BODY_LIMITS),
         json(api::rules::PREVIEW, rules::preview).limits(rules::BODY_LIMITS),
         plain(api::messages::TRACE, trace::trace),
     ]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dunlin_api::operation::Audit;
-use dunlin_api::{audit, cluster};
+use dunlin_api::{audit, cluster, explain};
 use dunlin_audit::AuditTrail;
 use dunlin_audit::entry::{self, CHANGE, EXPORT, MAX_TEXT_BYTES, REFUSED, SIGN_IN};
 use dunlin_text::percent;
@@ -70,7 +70,11 @@ impl AuditedRequest<'_> {
 
     /// Writes the log line for a request that has reached its handler, unless it only reads.
     pub fn log(&self, status: StatusCode) {
-        if self.route.contract.method == "GET" || self.route.contract.is(audit::EXCHANGE) {
+        let contract = &self.route.contract;
+        if contract.method == "GET"
+            || contract.is(audit::EXCHANGE)
+            || contract.is(explain::COUNT_READERS)
+        {
             return;
         }
         // The log must name the client, even if its ID is not in the path.

@@ -27,7 +27,9 @@ use dunlin_net::Validity;
 use dunlin_process::usage::CpuUsage;
 use dunlin_router::{Dispatch, MemoryPressure, Router, ServiceState};
 
-use super::{ActiveConfig, AdminTls, AdminTokens, LiveStats, MqttEndpoint, WaitingRequests};
+use super::{
+    ActiveConfig, AdminTls, AdminTokens, LiveStats, MqttEndpoint, ReaderCounts, WaitingRequests,
+};
 use dunlin_audit::AuditTrail;
 
 /// State and handles that the admin server needs from the broker.
@@ -52,6 +54,8 @@ pub struct Admin {
     pub router: Arc<Router>,
     /// The main thread's handle for publishing through the router.
     pub dispatch: Rc<RefCell<Dispatch>>,
+    /// Counts of the subscribers of messages that the API publishes.
+    pub reader_counts: ReaderCounts,
     /// Open connections, connection limits and bans.
     pub admissions: Arc<Admissions>,
     /// Changes and stores bans.

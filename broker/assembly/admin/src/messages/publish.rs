@@ -16,7 +16,7 @@ use dunlin_reconciler::message_limits::{MessageLimits, refusal_on_full_disk};
 use dunlin_router::Publication;
 use dunlin_session::MessageParts;
 
-use super::publisher::publish_as_operator;
+use super::publisher::publish_and_count;
 use super::request_reply;
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
@@ -174,13 +174,7 @@ async fn send(call: &Call, message: Publication<'_>) -> Answer<Published> {
         let cause = limit.as_str();
         return Ok(quota_exceeded(call, Counter::RetainedRefused, cause));
     }
-    let published = publish_as_operator(&call.admin, message).await?;
-    Ok(Published {
-        matched: published.matched,
-        dropped: published.full,
-        reason_code: published.reason() as u8,
-        ..Published::default()
-    })
+    publish_and_count(&call.admin, message).await
 }
 
 /// Counts a message towards the quotas of the caller's tenant. Returns the response if the tenant has no room for it.

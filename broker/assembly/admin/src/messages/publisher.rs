@@ -1,17 +1,45 @@
 //! Publishes messages on behalf of the broker.
 
+use std::rc::Rc;
 use std::time::Duration;
 
-use dunlin_api::ErrorCode;
+use dunlin_api::{ErrorCode, messages};
 use dunlin_connection::{SampleBatch, TopicSample};
 use dunlin_router::{Publication, Published};
+use futures_util::future::try_join;
 use tokio::time::timeout;
 
+use super::readers::{self, Unreported};
 use crate::context::Admin;
 use crate::http::reply::{self, Reply};
 
 /// Time limit for storing a message that an operator publishes.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Publishes a message like [`publish_as_operator`], and returns the numbers of its subscribers on all nodes.
+///
+/// # Errors
+/// An error response, if the disk is too slow or fails.
+pub async fn publish_and_count(
+    admin: &Rc<Admin>,
+    message: Publication<'_>,
+) -> Result<messages::Published, Reply> {
+    // The count starts first, because a subscriber may leave when it gets the message.
+    let count = async { Ok(readers::count(admin, &message).await) };
+    // Boxed, so that requests stay small while they wait for replies.
+    let both = Box::pin(try_join(count, publish_as_operator(admin, message)));
+    let (mut unreported, published) = both.await?;
+    if published.is_refused {
+        unreported = Unreported::default();
+    }
+    let matched = published.matched + unreported.matched;
+    Ok(messages::Published {
+        matched,
+        dropped: matched.min(published.full + unreported.denied),
+        reason_code: published.reason() as u8,
+        ..messages::Published::default()
+    })
+}
 
 /// Publishes a message on behalf of the broker and waits until it is stored.
 ///

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use dunlin_codec::{PropertiesBuf, Publish, ReasonCode};
 use dunlin_session::{Client, IncomingPublish, ProvenanceProperties, ResolvedTopic};
 use dunlin_time::{Clock, Monotonic, Now};
-use dunlin_topic::{LEVELS_CEILING, TopicName};
+use dunlin_topic::{LEVELS_CEILING, MountPoint, TopicName, tenant};
 
 use super::acknowledgements::Acknowledgements;
 use super::dead_letters::{DeadLetters, is_dead_letter};
@@ -185,13 +185,19 @@ impl Intake {
         if let Some(retained) = &mut self.retained {
             retained.add(incoming.topic.as_str(), publish, origin.number);
         }
+        let response_topic = publish.properties.response_topic().and_then(|topic| {
+            let caller = self.mount_point_of(self.source, incoming.topic.as_str());
+            let responder = self.mount_point_of(self.source.opposite(), &renamed);
+            let topics = policy.topics;
+            topics.rename_response_topic(self.source, topic, &caller, &responder)
+        });
         let name = |name: &str| (!name.is_empty()).then(|| name.into());
         let mapped = TransitMessage {
             topic: renamed.into_owned(),
             payload: publish.payload.to_vec(),
             qos: publish.qos,
             retain: publish.retain && policy.keep_retain,
-            properties: policy.properties_to_forward(publish),
+            properties: policy.properties_to_forward(publish, response_topic.as_deref()),
             expiry: publish.properties.message_expiry_interval(),
             timestamp: self.clock.as_ref().map_or(0, |clock| {
                 let old_form =
@@ -213,6 +219,15 @@ impl Intake {
         };
         self.bytes += mapped.memory_bytes();
         self.queue.push_back(mapped);
+    }
+
+    /// Returns the mount point that contains a topic of a broker. Those of the remote broker's listeners are unknown.
+    fn mount_point_of(&self, side: BrokerSide, topic: &str) -> MountPoint {
+        match (tenant::of(topic), side) {
+            (Some(name), _) => MountPoint::of_tenant(name),
+            (None, BrokerSide::Local) => self.broker.mount_point_of(topic),
+            (None, BrokerSide::Remote) => MountPoint::default(),
+        }
     }
 
     /// Logs QoS 0 messages that were dropped for lack of space.

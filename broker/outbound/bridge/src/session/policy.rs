@@ -45,8 +45,12 @@ impl IntakePolicy<'_> {
         false
     }
 
-    /// Returns the properties with which the message is forwarded.
-    pub fn properties_to_forward(&self, publish: &Publish<'_>) -> PropertiesBuf {
+    /// Returns the properties with which the message is forwarded. `response_topic` replaces that of the message.
+    pub fn properties_to_forward(
+        &self,
+        publish: &Publish<'_>,
+        response_topic: Option<&str>,
+    ) -> PropertiesBuf {
         let mut properties = PropertiesBuf::new();
         let own = self
             .loop_detection
@@ -58,8 +62,12 @@ impl IntakePolicy<'_> {
                     | Property::SubscriptionIdentifier(_)
                     | Property::MessageExpiryInterval(_)
             );
+            let property = match (property, response_topic) {
+                (Property::ResponseTopic(_), Some(topic)) => Property::ResponseTopic(topic),
+                _ => property,
+            };
             if !one_hop {
-                // Can't fail: the properties were decoded before, and the name of the bridge is short.
+                // Can't fail: the properties were decoded or validated before, and the name of the bridge is short.
                 let _ = properties.push(property);
             }
         }

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use dunlin_os::socket::LocalStream;
 use dunlin_sdk::sparkplug::LazyBirth;
 use dunlin_session::Message;
+use dunlin_topic::MountPoint;
 
 use super::mapper::TransitMessage;
 use crate::error::MessageError;
@@ -98,6 +99,11 @@ pub trait LocalBroker: Send + Sync {
     /// Returns whether the stored session of a client on this node would take a QoS 1 message with this topic.
     fn has_stored_subscriber(&self, _topic: &str) -> bool {
         false
+    }
+
+    /// Returns the longest mount point of a listener that contains a topic, or an empty one.
+    fn mount_point_of(&self, _topic: &str) -> MountPoint {
+        MountPoint::default()
     }
 
     /// Returns the retained birth certificate for a topic of Sparkplug B, and `None` for other topics.

@@ -44,6 +44,9 @@ pub trait Forwarder: Send {
     /// still doesn't.
     fn is_silent(&self, store_id: u16) -> bool;
 
+    /// Returns the session stores on other nodes that have members of the shared subscription `$share/name/filter`.
+    fn stores_of_group(&self, subscription: &str) -> Vec<u16>;
+
     /// Replaces or clears the retained message of a topic on all other nodes, without delivering it to subscribers.
     fn replace_retained(&mut self, message: &MessageParts<'_>, stamp: u64);
 

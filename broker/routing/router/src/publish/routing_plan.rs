@@ -8,11 +8,11 @@ use dunlin_codec::Qos;
 use super::delay::is_refused_by_other_node;
 use super::delivery_options::{DeliveryOptions, MessageFlags};
 use super::plan::{LocalDelivery, Plan, RetainedPlan};
+use super::readers;
 use crate::admission::{Shortage, Verdict};
-use crate::ports::{GroupDestination, ReadDecision, ReadRequest, StoreAction, StoreDelivery};
+use crate::ports::{GroupDestination, StoreAction, StoreDelivery};
 use crate::publication::Origin;
 use crate::router::Router;
-use crate::sessions::access;
 use crate::sessions::session::Session;
 use crate::subscriptions::groups::FIRST_GROUP_KEY;
 
@@ -117,13 +117,7 @@ impl RoutingPlan {
         let mut groups = Vec::new();
         let time = &mut router.queues.capacity.plugin_time();
         let mut is_denied = |session: &Session, options: &DeliveryOptions| {
-            let request = ReadRequest {
-                topic: plan.message.topic,
-                qos: options.qos,
-                retain: options.retain,
-            };
-            access::needs_read_permission_check(session, options.unchecked)
-                && access::decide(session, request, time) == ReadDecision::Denied
+            readers::is_denied(session, plan.message.topic, options, time)
         };
         let published = (plan.message.topic, message.qos);
         let mut add = |local: LocalDelivery<'_>| match local {

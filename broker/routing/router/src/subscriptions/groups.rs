@@ -183,6 +183,14 @@ impl Group {
         [connected.cloned().collect(), offline.cloned().collect()]
     }
 
+    /// Returns at most `limit` members, connected or not.
+    pub(crate) fn first_members(&self, limit: usize) -> Vec<SessionTarget> {
+        let members = self.members.lock();
+        let sets = members.member_sets_by_availability().into_iter();
+        let all = sets.flat_map(|set| set.members.values());
+        all.take(limit).cloned().collect()
+    }
+
     /// Continues the round-robin order after a member that got a message out of turn.
     pub(crate) fn continue_round_robin_after(&self, session: SessionId) {
         let members = &mut *self.members.lock();

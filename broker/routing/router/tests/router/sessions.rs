@@ -27,6 +27,7 @@ mod limits;
 mod listing;
 mod plans;
 mod queues;
+mod readers;
 mod retained;
 mod shared;
 

@@ -5,6 +5,7 @@ use crate::publication::Publication;
 use crate::publish::delay::NotAdmitted;
 use crate::publish::fan_out::FanOut;
 use crate::publish::plan::Plan;
+use crate::publish::readers::RemoteReaders;
 use crate::publish::routing_plan::RoutingPlan;
 use crate::router::Router;
 
@@ -31,6 +32,14 @@ impl Dispatch {
                 Some(NotAdmitted::Wait(_)) | None => false,
             }
         })
+    }
+
+    /// Returns the session stores on other nodes that have subscribers of a message, without publishing it.
+    pub fn remote_readers(&mut self, publication: &Publication<'_>) -> RemoteReaders {
+        match &mut self.fan_out.forwarder {
+            Some(forwarder) => RemoteReaders::new(&self.router, &mut **forwarder, publication),
+            None => RemoteReaders::default(),
+        }
     }
 
     /// Plans a message without publishing it, and returns what `inspect` makes of the plan.

@@ -278,6 +278,10 @@ impl Forwarder for OtherNodes {
         false
     }
 
+    fn stores_of_group(&self, _: &str) -> Vec<u16> {
+        Vec::new()
+    }
+
     fn replace_retained(&mut self, _: &MessageParts<'_>, _: u64) {}
 
     fn forward_to_group(&mut self, _: &MessageParts<'_>, _: &str) -> ShareOutcome {
