@@ -144,7 +144,7 @@ fn a_client_id_can_be_a_parameter() {
 }
 
 #[test]
-fn a_bridge_without_its_remote_broker_is_marked() {
+fn a_bridge_is_no_client_but_can_be_addressed_by_its_id() {
     // The socket accepts the bridge's connection and never answers.
     let remote = std::net::TcpListener::bind("127.0.0.1:0").expect("a socket");
     let address = remote.local_addr().expect("an address");
@@ -153,13 +153,34 @@ fn a_bridge_without_its_remote_broker_is_marked() {
     ));
     let _client = daemon.client("pump");
     WAIT.until("the bridge", || {
-        get(&daemon, "clients?search=cloud")["clients"][0]["remote_connected"] == false
+        let (status, text) = daemon.http("GET", "/api/v1/clients/%24bridge.cloud", "");
+        status == 200
+            && text.contains("\"remote_connected\":false")
+            && text.contains("\"connected\":true")
     });
     assert_eq!(
         get(&daemon, "clients/pump")["remote_connected"],
         Value::Null
     );
-    assert!(dunlin(&daemon, &["clients"]).1.contains("remote-down"));
+    for path in ["clients", "clients?client_id=*", "clients?sort=sent"] {
+        let page = get(&daemon, path);
+        assert_eq!(ids(&page["clients"]), ["pump"], "{path}");
+        assert_eq!([&page["total"], &page["connected"]], [1, 1], "{path}");
+    }
+    let overview = get(&daemon, "overview");
+    assert_eq!(
+        [&overview["sessions"], &overview["nodes"][0]["clients"]],
+        [1, 1]
+    );
+    assert_eq!(daemon.metric("sessions"), 1);
+    assert_eq!(daemon.metric("clients_connected"), 1);
+    let (_, text) = daemon.http(
+        "DELETE",
+        "/api/v1/clients?client_id=*&session=true&confirm=true",
+        "",
+    );
+    assert_eq!(super::json(&text)["deleted"], 1, "{text}");
+    assert_eq!(get(&daemon, "clients/%24bridge.cloud")["connected"], true);
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod alarms;
 mod audit;
 mod backup;
 mod bans;
+mod client_filters;
 mod client_rates;
 mod clients;
 mod commands;

@@ -24,6 +24,7 @@ const OPEN_TO_TENANTS: &str = "
     operate DELETE client                     clients
     read    GET    client                     clients
     operate POST   client/purge
+    operate DELETE clients                    clients
     read    GET    clients                    clients
     operate DELETE clients/{id}               clients
     read    GET    clients/{id}               clients

@@ -102,7 +102,7 @@ fn a_failed_bridge_reports_its_queue() {
         "loses messages",
     ];
     assert_eq!(titles, states.map(|it| format!("Bridge \"cloud\" {it}")));
-    let listed = get(&near, "clients?state=queued")["clients"][0].take();
+    let listed = get(&near, "clients/%24bridge.cloud");
     assert_eq!(listed["queued_messages"], full["queued_messages"]);
     assert_eq!(listed["sent_per_second"], 0.0);
     assert_eq!(listed["sent_bytes_per_second"], 0.0);

@@ -1,7 +1,8 @@
 //! API requests to one node that return data of the whole cluster.
 
-use dunlin_codec::{Connect, Qos, ReasonCode, Version};
-use dunlin_testkit::{Daemon, Wait};
+use dunlin_codec::{Connect, Property, Qos, ReasonCode, Version};
+use dunlin_testkit::managed::{delete, request};
+use dunlin_testkit::{Daemon, Wait, properties};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -54,6 +55,59 @@ fn clients_are_sorted_by_rate_across_nodes() {
         }
         Err(format!("{found:?}"))
     });
+}
+
+#[test]
+fn a_filter_finds_and_disconnects_the_clients_of_all_stores() {
+    let mut nodes = three_nodes_with(&format!("{NAMES}presence.properties = [\"fw\"]\n"));
+    let connect = |node: &Daemon, client_id: &str, firmware: &str| {
+        let list = properties(&[
+            Property::SessionExpiryInterval(3600),
+            Property::UserProperty("fw", firmware),
+        ]);
+        let mut client = node.client_with(&Connect {
+            version: Version::Mqtt5,
+            client_id,
+            properties: list.as_properties(),
+            ..Connect::default()
+        });
+        client.subscribe("t", Qos::AtLeastOnce);
+        client
+    };
+    // The client returns with another firmware through another node, which relays it until its session has moved.
+    connect(&nodes[0], "moved", "0").disconnect();
+    let mut moved = connect(&nodes[1], "moved", "1");
+    let mut good = connect(&nodes[0], "good", "2");
+    connect(&nodes[2], "stranded", "1").disconnect();
+    let matching = |node: &Daemon, expected: [&str; 2]| {
+        Wait::seconds(60).until("the clients with the firmware", || {
+            // The filter is refused until all nodes are known to support it.
+            let (status, page) = request(node, "GET", "clients?property=fw=1", &Value::Null);
+            status == 200
+                && page["missing"] == json!([])
+                && list(&page, "clients", "client_id") == expected
+        });
+    };
+    matching(&nodes[0], ["moved", "stranded"]);
+    Wait::seconds(60).until("the move", || {
+        get(&nodes[1], "clients?node=dunlin-1")["connected"] == 1
+    });
+    expect_even_replicas(&nodes);
+    nodes[2].crash();
+    matching(&nodes[0], ["moved", "stranded"]);
+
+    let path = "clients?property=fw=1&session=true";
+    let (status, preview) = request(&nodes[0], "DELETE", path, &Value::Null);
+    assert_eq!(status, 428);
+    assert_eq!([&preview["matched"], &preview["connected"]], [2, 1]);
+    assert_eq!(
+        delete(&nodes[0], &format!("{path}&confirm=true")),
+        json!({ "matched": 2, "disconnected": 1, "deleted": 2, "failed": 0, "missing": [] })
+    );
+    moved.expect_end(ReasonCode::AdministrativeAction);
+    good.ping();
+    let left = get(&nodes[1], "clients");
+    assert_eq!(list(&left, "clients", "client_id"), ["good"]);
 }
 
 #[test]

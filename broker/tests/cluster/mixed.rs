@@ -334,6 +334,16 @@ fn nodes_of_both_releases_join_a_cluster_of_the_earlier_one() {
         assert_eq!(clients["missing"], serde_json::json!([]), "{text}");
         assert!(text.contains("\"subscriber\""), "{text}");
     }
+    // The earlier release would ignore these conditions.
+    for (method, query) in [
+        ("GET", "client_id=other"),
+        ("GET", "attribute=site&node=any"),
+        ("DELETE", "search=subscriber&confirm=true"),
+    ] {
+        let (status, text) = nodes[1].http(method, &format!("/api/v1/clients?{query}"), "");
+        assert_eq!(status, 503, "{query}: {text}");
+    }
+    subscriber.ping();
 }
 
 #[test]

@@ -37,6 +37,15 @@ impl Call {
         Some(value)
     }
 
+    /// Returns all values of a repeatable query parameter.
+    pub fn texts<'c>(&'c self, name: &'c str) -> impl Iterator<Item = &'c str> {
+        let named = self
+            .arguments
+            .iter()
+            .filter(move |(known, _)| *known == name);
+        named.map(|(_, value)| value.as_str())
+    }
+
     /// Returns the value of a numeric parameter, or `None` if it is missing.
     pub fn number<T: FromStr>(&self, name: &str) -> Option<T> {
         let number = self.text(name)?.parse::<T>();
@@ -56,7 +65,7 @@ impl Call {
     pub fn repeat<R>(&self, operation: Operation<(), R>) -> ApiRequest<(), R> {
         let mut request = operation.request();
         for Parameter { name, .. } in request.contract.parameters {
-            request = request.with_optional(name, self.text(name));
+            request = request.with_each(name, self.texts(name));
         }
         request
     }

@@ -1,6 +1,7 @@
 //! API routes for clients: their sessions, subscriptions and bans.
 
 pub mod bans;
+pub mod bulk;
 pub mod busiest;
 pub mod details;
 pub mod list;
@@ -8,5 +9,7 @@ pub mod merge;
 mod order;
 mod page;
 pub mod purge;
+pub mod selection;
 pub mod subscriptions;
 mod summary;
+mod users;

@@ -48,6 +48,8 @@ pub struct Route {
     pub handler: BoxedHandler,
     /// Function that merges the replies of all nodes; `None` if one node handles the request alone.
     pub merge: Option<BoxedMerge>,
+    /// Check that a request must pass before any node handles it.
+    pub check: fn(&Call) -> Answer<()>,
 }
 
 /// Binds an operation without a request body.
@@ -115,7 +117,14 @@ impl Route {
             content: T::CONTENT,
             handler: Box::new(move |call| Box::pin(async move { to_reply(handler(&call).await) })),
             merge,
+            check: |_| Ok(()),
         }
+    }
+
+    /// Sets a check that a request must pass before any node handles it.
+    #[must_use]
+    pub fn checked_by(self, check: fn(&Call) -> Answer<()>) -> Self {
+        Route { check, ..self }
     }
 
     /// Sets other limits for the request body than [`BodyLimits::SMALL`].

@@ -210,11 +210,16 @@ impl Listeners {
     pub fn user_of(&self, session: &dunlin_router::Session) -> Option<Arc<str>> {
         let user = session.client_info().user?;
         if let Some(tenant) = tenant::of(&session.client_id)
-            && let Some(policy) = self.running.iter().find_map(RunningListener::access)
+            && let Some(policy) = self.any_policy()
         {
             return Some(policy.tenancy().full_name(Some(tenant), &user).into());
         }
         Some(user)
+    }
+
+    /// Returns the access policy of any listener, for settings that all have in common.
+    pub fn any_policy(&self) -> Option<Arc<AccessPolicy>> {
+        self.running.iter().find_map(RunningListener::access)
     }
 
     /// Returns a value that tells when all changes of users and access rules so far have reached all sessions.

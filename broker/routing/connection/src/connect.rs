@@ -22,7 +22,7 @@ use std::task::{Context, Poll, ready};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::{Counter, Incident};
 use dunlin_net::{AcceptedConnection, HandshakeError, Transport, handshake};
-use dunlin_router::MemoryPressure;
+use dunlin_router::{Labels, MemoryPressure};
 use tokio::time::Instant;
 
 use crate::Admission;
@@ -219,6 +219,7 @@ async fn establish(worker: Rc<Worker>, connection: NewConnection) -> Option<Esta
         number: 0,
         login: None,
         event_properties: None,
+        labels: Labels::default(),
         pre_authenticated,
     };
     // The connect timeout only covers authentication, because attaching the client to its session must not be

@@ -28,6 +28,7 @@
 //!  address_change               limits, bans and the loopback rule for a client whose QUIC connection moves
 //!  session_locator · worker     what all connections of a thread share, and the context of a turn
 //!  rate · listener · admission  rate limits · settings of a listener · connection limits and bans
+//!  client_filter                conditions that select clients for lists, bulk actions and bans
 //!  quotas                       limits for all clients of a tenant
 //!  stored_tenants               tenants that have data, even if they are not configured
 //!  relays                       relayed connections, which pause while their session moves
@@ -43,6 +44,7 @@
 mod address_change;
 mod admission;
 mod client;
+mod client_filter;
 mod close_reason;
 mod connect;
 mod connection;
@@ -74,6 +76,10 @@ pub use admission::{Admission, AdmissionError, AdmissionLimits, Admissions, List
 pub use client::incidents::{TAKEOVER_EVENT, THROTTLED_EVENT};
 pub use client::publish_check::{PermittedPublish, RefusedPublish, check_publish};
 pub use client::publish_refusal::PublishRefusal;
+pub use client_filter::{
+    AddressFilter, ClientFilter, FilterScan, FilteredClient, InvalidFilter, LabelCondition,
+    MAX_LABEL_CONDITIONS, Pattern, PatternTooLong,
+};
 pub use connect::{NewConnection, serve};
 pub use control_topic::{CONTROL_TOPIC_REFUSAL, is_control_topic};
 pub use dunlin_queues::Feeds;

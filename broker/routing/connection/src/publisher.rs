@@ -44,8 +44,6 @@ const QUEUES_FULL: &str = "the queues of all subscribers are full (limits.queued
 pub(crate) struct Publisher {
     pub back_pressure: BackPressure,
     pub will: Option<Box<Will>>,
-    /// Number of messages that the client has published on this connection.
-    pub messages: u64,
 }
 
 /// Data that only a few messages have: provenance and derived messages.
@@ -64,7 +62,6 @@ impl Publisher {
         Publisher {
             back_pressure: BackPressure::default(),
             will,
-            messages: 0,
         }
     }
 

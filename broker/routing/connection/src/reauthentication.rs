@@ -33,6 +33,8 @@ struct State {
     certificate: Option<Certificate>,
     /// Running check of the credentials that the client has sent for re-authentication.
     check: Option<Pin<Box<dyn Future<Output = AuthOutcome>>>>,
+    /// Authentication Data that `check` verifies.
+    credentials: Bytes,
     /// State of a re-authentication that waits for the client's next AUTH packet.
     exchange: Option<AuthExchange>,
     user_check: Option<UserCheck>,
@@ -108,6 +110,7 @@ impl Reauthentication {
             ..request_of(client, state.certificate.clone())
         };
         let exchange = state.exchange.take();
+        state.credentials = data.clone();
         state.check = Some(Box::pin(async move {
             match exchange {
                 Some(exchange) => exchange.resume(&request, data).await,
@@ -135,6 +138,7 @@ impl State {
             return Ok(());
         };
         self.check = None;
+        let credentials = std::mem::take(&mut self.credentials);
         match outcome {
             AuthOutcome::Continue(exchange) => {
                 client.mqtt.challenge(&exchange.data, turn.out)?;
@@ -170,7 +174,7 @@ impl State {
                 self.user_check = Recheck::take(&mut grant).map(|it| UserCheck::new(it, now));
                 self.expires_at = grant.expires_in.map(|expires| now + expires);
                 let data = grant.data.clone().unwrap_or_default();
-                apply_grant(client, grant, turn);
+                apply_grant(client, grant, &credentials, turn);
                 client.mqtt.accept_reauthentication(&data, turn.out)
             }
             AuthOutcome::Denied {
@@ -205,7 +209,13 @@ fn request_of(client: &Client, certificate: Option<Certificate>) -> ConnectReque
 }
 
 /// Applies the permissions granted by a re-authentication.
-fn apply_grant(client: &mut Client, grant: Grant, turn: &mut Turn<'_, '_>) {
+fn apply_grant(client: &mut Client, grant: Grant, credentials: &[u8], turn: &mut Turn<'_, '_>) {
+    // The labels are set first, because they are stored with the details.
+    let earlier = client.session.client_info().labels;
+    let labels = earlier.with_attributes(&grant.attributes, &[credentials]);
+    client
+        .session
+        .update_client_info(|info| info.labels = labels);
     let details = PrincipalDetails {
         attributes: grant.attributes,
         rules: grant.rules,

@@ -44,8 +44,6 @@ pub(crate) struct Subscriber {
     connected_at_us: u64,
     /// Time until which delivery is paused for the reason in `wait`.
     wait_until: Monotonic,
-    /// Number of messages sent to the client on this connection.
-    pub messages: u64,
     /// After the access rules have changed, every message is authorized again before it is sent. That ends when this
     /// time, in whole [`Monotonic`] seconds, has passed and the client's queue is empty. `None` if only messages that
     /// are marked as unchecked need authorization.
@@ -90,7 +88,6 @@ impl Subscriber {
         Subscriber {
             connected_at_us,
             wait_until: Monotonic(0),
-            messages: 0,
             recheck_until: None,
             // The session's previous connection may have ended before all retained messages for its subscriptions were
             // queued.

@@ -25,6 +25,8 @@ pub struct ClientIdentity {
     /// The client's address, and the attributes and rules from its authentication. `None` if no access rule needed
     /// them, or if they were too large to be stored.
     pub details: Option<IdentityDetails>,
+    /// Encoded attributes and CONNECT properties by which operators find the client. Empty if it has none.
+    pub labels: String,
 }
 
 /// Information about a client that plugins use or have provided.
@@ -60,6 +62,10 @@ impl ClientIdentity {
         if text.len() > MAX_IDENTITY_BYTES_WITH_DETAILS {
             text.truncate(without_details);
         }
+        // The labels come last, so that they can't displace the details, which access rules need.
+        if !self.labels.is_empty() {
+            put(&mut text, 'm', &self.labels);
+        }
         text
     }
 
@@ -85,6 +91,7 @@ impl ClientIdentity {
             'u' => self.user = Some(value.into()),
             'i' => self.login = value.parse().ok()?,
             'x' => self.is_remote = true,
+            'm' => self.labels = value.into(),
             'd' => self.details = Some(IdentityDetails::default()),
             'a' => details?.address = Some(value.parse().ok()?),
             'n' => details?.attributes.push((value.into(), String::new())),
@@ -170,6 +177,16 @@ mod tests {
             ..ClientIdentity::default()
         };
         assert!(identity.encode().ends_with("l0:k0:i2:21x0:"));
+        assert_eq!(ClientIdentity::decode(&identity.encode()), Some(identity));
+    }
+
+    #[test]
+    fn labels_have_a_fixed_encoding() {
+        let identity = ClientIdentity {
+            labels: "pfw\0x\0".into(),
+            ..identity()
+        };
+        assert_eq!(identity.encode(), format!("{ENCODED}m6:pfw\0x\0"));
         assert_eq!(ClientIdentity::decode(&identity.encode()), Some(identity));
     }
 

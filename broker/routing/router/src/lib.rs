@@ -144,10 +144,14 @@ pub use selection::{BacklogView, SelectionStep, Selector};
 pub use sessions::access::{CheckScope, SessionAccess};
 pub use sessions::backlog_transfer::BacklogTransfer;
 pub use sessions::claim::{AttachError, AttachRequest, Claimant};
-pub use sessions::client_info::{ClientInfo, ConnectionDetails, Revocation, StreamBacklog};
+pub use sessions::client_info::{
+    ClientInfo, ClientView, ConnectionDetails, Revocation, StreamBacklog,
+};
 pub use sessions::control::{ANY_CONNECTION, Control};
 pub use sessions::detached::{DetachedSession, PreviousConnection};
+pub use sessions::directory::ScannedSession;
 pub use sessions::disconnects::DisconnectRecord;
+pub use sessions::labels::{Labels, MAX_LABEL_BYTES};
 pub use sessions::mount_points::MountPoints;
 pub use sessions::queue::{PushOutcome, TakeOutcome};
 pub use sessions::reserved_ids::BRIDGE_DEAD_LETTERS_CLIENT_ID_PREFIX;
@@ -155,7 +159,7 @@ pub use sessions::session::{
     BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX,
     QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX, Session, is_feed_client_id,
 };
-pub use sessions::traffic::{Traffic, TrafficRates};
+pub use sessions::traffic::{Traffic, TrafficRates, TrafficTotals};
 pub use sessions::unloaded::LoadHook;
 pub use settings::{RetainedLimits, Settings};
 pub use stored_originals::SHARED_MESSAGES_ON_DISK_QUEUE_ID;

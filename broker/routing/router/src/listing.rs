@@ -6,10 +6,16 @@ use dunlin_topic::SubscriptionBuf;
 
 use crate::memory::MemoryPressure;
 use crate::router::Router;
-use crate::sessions::directory::Directory;
+use crate::sessions::directory::{Directory, ScannedSession};
 use crate::sessions::session::Session;
 
-/// View of the sessions of clients and bridges, without the queues for other nodes, declared queues and streams.
+/// Number of sessions that a scan loads into the processor's cache together.
+const SESSIONS_PER_PREFETCH: usize = 32;
+/// Work after which a scan yields to other tasks. A session counts as [`WORK_PER_SESSION`] plus the length of its client ID.
+const WORK_PER_STEP: usize = 2048 * WORK_PER_SESSION;
+const WORK_PER_SESSION: usize = 64;
+
+/// View of the sessions of clients, and of the subscriptions of clients and bridges.
 /// Counts and pages cost about the same for any number of sessions.
 ///
 /// Pages are read from indexes that are built at their first use, so that lists that no operator reads cost no memory
@@ -34,6 +40,32 @@ impl<'r> Listing<'r> {
     /// Returns the number of sessions with a connected client.
     pub fn connected(self) -> usize {
         self.0.sessions.directory.connected_clients()
+    }
+
+    /// Calls `visit` for each [loaded](Router::list_sessions) session, in arbitrary order, without allocating for any.
+    /// Yields to other tasks in between. Unless `needs_queue` is set, [`ScannedSession::pending_messages`] lacks the
+    /// unacknowledged messages of offline clients.
+    pub async fn for_each_loaded(self, needs_queue: bool, mut visit: impl FnMut(&ScannedSession)) {
+        let directory = &self.0.sessions.directory;
+        let mut sessions = Vec::new();
+        let mut work = 0;
+        for shard in 0..Self::SHARD_COUNT {
+            sessions.clear();
+            directory.copy_clients(shard, needs_queue, &mut sessions);
+            for batch in sessions.chunks(SESSIONS_PER_PREFETCH) {
+                for scanned in batch {
+                    scanned.session.prefetch();
+                }
+                for scanned in batch {
+                    visit(scanned);
+                    work += WORK_PER_SESSION + scanned.session.client_id.len();
+                }
+                if work >= WORK_PER_STEP {
+                    work = 0;
+                    tokio::task::yield_now().await;
+                }
+            }
+        }
     }
 
     /// Does one step of building the index of client IDs. Returns whether another step is needed: the caller should

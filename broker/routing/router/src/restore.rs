@@ -11,6 +11,7 @@ use crate::sessions::backlog_transfer::BacklogTransfer;
 use crate::sessions::client_info::ClientInfo;
 use crate::sessions::detached::DetachedSession;
 use crate::sessions::directory::{DirectoryEntry, SessionOwner};
+use crate::sessions::labels::Labels;
 use crate::sessions::memory_limit::filter_bytes;
 use crate::sessions::session::Session;
 use crate::sessions::table::SessionTable;
@@ -156,6 +157,7 @@ pub(crate) fn restored_client_info(identity: &ClientIdentity, listener: Arc<str>
         listener: Some(listener),
         login: identity.login,
         is_local: !identity.is_remote,
+        labels: Labels::decode(&identity.labels),
         ..ClientInfo::default()
     }
 }

@@ -1,12 +1,33 @@
 //! Clients with their sessions and subscriptions.
 
+use std::collections::BTreeMap;
+
+use crate::ErrorCode;
 use crate::operation::Operation;
 use crate::parameter::{AFTER, LIMIT, NODE, Parameter, ParameterType};
+
+/// Returns the [`FILTER`] of clients, followed by further parameters, as a `&[Parameter]`.
+macro_rules! filter_and {
+    ($($parameter:expr),* $(,)?) => {{
+        use $crate::clients::FILTER;
+        &[FILTER[0], FILTER[1], FILTER[2], FILTER[3], FILTER[4], FILTER[5], FILTER[6], $($parameter),*]
+    }};
+}
+pub(crate) use filter_and;
 
 pub const LIST: Operation<(), Clients> = Operation::get("clients", "Clients with their rates")
     .open_to_tenants()
     .parameters(LIST_PARAMETERS)
     .on_all_stores();
+
+pub const DISCONNECT_MATCHING: Operation<(), Disconnected> = Operation::delete(
+    "clients",
+    "Disconnect all clients that match a filter (0x98)",
+)
+.open_to_tenants()
+.parameters(DISCONNECT_MATCHING_PARAMETERS)
+.or_question::<Preview>()
+.audit_response_fields(&["disconnected", "deleted", "failed", "missing"]);
 
 pub const SHOW: Operation<(), ClientDetails> =
     Operation::get("clients/{id}", "One client and its session")
@@ -58,19 +79,52 @@ pub const SORT_FIELDS: &[&str] = &[
     "received_bytes_per_second",
     "sent_per_second",
     "sent_bytes_per_second",
+    "received",
+    "received_bytes",
+    "sent",
+    "sent_bytes",
 ];
-const LIST_PARAMETERS: &[Parameter] = &[
+
+/// Parameters that select clients for lists, bulk actions and bans.
+pub const FILTER: [Parameter; 7] = [
     Parameter::text("search", "Part of the client ID or user name"),
-    Parameter::new(
-        "state",
-        ParameterType::OneOf(&["connected", "away", "queued"]),
-        "Only clients in this state",
-    ),
+    Parameter::text("client_id", "Pattern of the client ID, with `*` and `?`"),
     Parameter::text("user", "Only this user name"),
+    Parameter::text("user_pattern", "Pattern of the user name, with `*` and `?`"),
     Parameter::text(
         "address",
-        "IP address, or its beginning up to a dot or colon",
+        "IP address, its beginning up to a dot or colon, or a range in CIDR notation",
     ),
+    Parameter::text(
+        "attribute",
+        "Attribute of the login or of the managed user: `NAME=PATTERN`, or `NAME` for any value",
+    )
+    .repeatable(),
+    Parameter::text(
+        "property",
+        "CONNECT property that `presence.properties` selects: `NAME=PATTERN`, or `NAME` for any value",
+    )
+    .repeatable(),
+];
+/// Parameter that makes a bulk action take effect.
+pub const CONFIRM: Parameter = Parameter::flag(
+    "confirm",
+    "Apply the action; otherwise, the response has the status 428 and the number of clients that match",
+);
+pub const STATE: Parameter = Parameter::new(
+    "state",
+    ParameterType::OneOf(&["connected", "away", "queued"]),
+    "Only clients in this state",
+);
+pub const USES_OLD_PASSWORD: Parameter = Parameter::flag(
+    "uses_old_password",
+    "Only clients whose last login used, or didn't use, the old password of a managed user",
+);
+const DISCONNECT_MATCHING_PARAMETERS: &[Parameter] =
+    filter_and![STATE, USES_OLD_PASSWORD, SESSION, CONFIRM, NODE];
+const LIST_PARAMETERS: &[Parameter] = filter_and![
+    STATE,
+    USES_OLD_PASSWORD,
     Parameter::new(
         "sort",
         ParameterType::OneOf(SORT_FIELDS),
@@ -117,7 +171,36 @@ responses! {
         /// Nodes whose clients are not included.
         pub missing: Vec<String>,
         /// Always empty.
-pub cannot_sort: Vec<String>,
+        pub cannot_sort: Vec<String>,
+    }
+
+    /// Response with status 428 to a bulk action without `confirm=true`. Nothing was changed.
+    pub struct Preview {
+        /// Error message with the counts.
+        pub error: String,
+        /// Number of clients that match, connected or offline.
+        pub matched: usize,
+        /// Number of the clients in `matched` that are connected.
+        pub connected: usize,
+        /// Nodes whose clients are not counted.
+        pub missing: Vec<String>,
+    } optional {
+        /// Always `confirmation_required`.
+        pub code: Option<ErrorCode>,
+    }
+
+    /// Result of disconnecting the clients that match a filter.
+    pub struct Disconnected {
+        /// Number of clients that matched, connected or offline.
+        pub matched: usize => sum,
+        /// Number of connections that were closed.
+        pub disconnected: usize => sum,
+        /// Number of sessions that were deleted.
+        pub deleted: usize => sum,
+        /// Number of sessions that could not be deleted now. Repeat the request unless it is 0.
+        pub failed: usize => sum,
+        /// Nodes that didn't reply, and may still have clients that match.
+        pub missing: Vec<String>,
     }
 
     /// Connected or offline client.
@@ -148,7 +231,21 @@ pub cannot_sort: Vec<String>,
         pub persistent: bool,
         /// Number of subscriptions.
         pub subscription_count: usize,
+        /// Number of messages from the client on this connection; null if the client is offline.
+        pub received: Option<u64>,
+        /// Size of the payloads in `received`.
+        pub received_bytes: Option<u64>,
+        /// Number of messages to the client on this connection; null if the client is offline.
+        pub sent: Option<u64>,
+        /// Size of the payloads in `sent`.
+        pub sent_bytes: Option<u64>,
     } optional {
+        /// Attributes of the client's login and of its managed user, without those that look like secrets.
+        pub attributes: Option<BTreeMap<String, String>>,
+        /// Properties of the client's CONNECT that `presence.properties` selects.
+        pub properties: Option<BTreeMap<String, String>>,
+        /// Whether the client has logged in with the old password of a managed user.
+        pub uses_old_password: Option<bool>,
         /// Messages per second from the client.
         pub received_per_second: Option<f64>,
         /// Bytes per second from the client.
@@ -175,10 +272,6 @@ pub cannot_sort: Vec<String>,
         pub inflight_limit: Option<u16>,
         /// Maximum number of queued messages; 4294967295 if only `limits.disk` applies, and null if it is unlimited.
         pub queue_limit: Option<u64>,
-        /// Number of messages from the client on this connection.
-        pub received: Option<u64>,
-        /// Number of messages to the client on this connection.
-        pub sent: Option<u64>,
         /// Will message of the connection.
         pub will: Option<Will>,
         /// Recent ends of the client's connections.

@@ -1,5 +1,8 @@
 //! Parameters of API requests, and their types. `dunlin-admin` checks their values.
 
+/// Maximum number of values of a repeatable parameter.
+pub const MAX_REPETITIONS: usize = 32;
+
 /// Query parameter of an operation.
 #[derive(Clone, Copy)]
 pub struct Parameter {
@@ -12,6 +15,8 @@ pub struct Parameter {
     /// Whether a request may give the parameter an empty value, as in `?search=`. The request is then treated as if it
     /// had omitted the parameter.
     pub allows_empty: bool,
+    /// Whether a request may give the parameter up to [`MAX_REPETITIONS`] times, as in `?attribute=a&attribute=b`.
+    pub is_repeatable: bool,
 }
 
 /// Type of a parameter, which defines its valid values.
@@ -83,6 +88,7 @@ impl Parameter {
             about,
             is_required: false,
             allows_empty: false,
+            is_repeatable: false,
         }
     }
 
@@ -112,6 +118,15 @@ impl Parameter {
     pub const fn allow_empty(self) -> Self {
         Parameter {
             allows_empty: true,
+            ..self
+        }
+    }
+
+    /// Lets the parameter occur several times.
+    #[must_use]
+    pub const fn repeatable(self) -> Self {
+        Parameter {
+            is_repeatable: true,
             ..self
         }
     }

@@ -64,6 +64,23 @@ impl<B, R> ApiRequest<B, R> {
         self
     }
 
+    /// Adds a repeatable query parameter once for each value.
+    #[must_use]
+    pub fn with_each(self, name: &str, values: impl IntoIterator<Item = impl Display>) -> Self {
+        let values = values.into_iter();
+        values.fold(self, |request, value| request.with(name, value))
+    }
+
+    /// Adds query parameters, given as names and values.
+    #[must_use]
+    pub fn with_all<'n>(
+        self,
+        parameters: impl IntoIterator<Item = (&'n str, impl Display)>,
+    ) -> Self {
+        let parameters = parameters.into_iter();
+        parameters.fold(self, |request, (name, value)| request.with(name, value))
+    }
+
     /// Adds a Boolean query parameter if it is true.
     #[must_use]
     pub fn with_flag(self, name: &str, is_set: bool) -> Self {

@@ -28,6 +28,7 @@ const SCOPES: [(&str, &[Contract]); 3] = [
             clients::SHOW.contract,
             clients::SHOW_BY_QUERY.contract,
             clients::DISCONNECT.contract,
+            clients::DISCONNECT_MATCHING.contract,
             clients::DISCONNECT_BY_QUERY.contract,
             bans::LIST.contract,
             bans::ADD.contract,

@@ -203,6 +203,12 @@ impl Catalog {
         parse_old_password(stored).filter(|old| old.until > now_ms)
     }
 
+    /// Returns the users that have an earlier password, even if its overlap has just ended, sorted by name.
+    pub fn old_passwords(&self) -> impl Iterator<Item = (&str, OldPassword<'_>)> {
+        let stored = self.within_from(OLD_PASSWORD, "");
+        stored.filter_map(|(name, stored)| Some((name, parse_old_password(stored)?)))
+    }
+
     /// Returns whether a user has got a password with an overlap, and has not logged in with it yet. This outlasts the
     /// overlap, so that operators find the devices that have missed it.
     pub fn uses_old_password(&self, name: &str) -> bool {

@@ -26,6 +26,27 @@ fn connect(broker: &Daemon) -> [Client; 3] {
 }
 
 #[test]
+fn a_bulk_disconnect_stays_within_the_tenant() {
+    let broker = start("", None);
+    let [mut private, mut other, mut own] = connect(&broker);
+    let request = "DELETE clients?client_id=*&session=true";
+    assert_eq!(
+        ACME.expect(&broker, 428, request, &Value::Null)["matched"],
+        1
+    );
+    let done = ACME.expect(
+        &broker,
+        200,
+        &format!("{request}&confirm=true"),
+        &Value::Null,
+    );
+    assert_eq!(done["deleted"], 1);
+    own.expect_end(ReasonCode::AdministrativeAction);
+    private.ping();
+    other.ping();
+}
+
+#[test]
 fn lists_and_commands_show_only_the_tenant() {
     let broker = start("", None);
     let _clients = connect(&broker);

@@ -55,7 +55,9 @@ pub use self::feeds::{
 };
 pub use self::hidden_token::hide_token;
 pub use self::import::ImportOptions;
-pub use self::operator::{ClientColumn, ClientFilter, OperatorCommand};
+pub use self::operator::{
+    ClientColumn, ClientConditions, ClientFilter, ClientState, OperatorCommand,
+};
 pub use self::plugin::{Deployment, PluginCommand, PluginKind, PluginLanguage};
 pub use self::plugin_image::{Packaging, PodStep};
 pub use self::request::RequestOptions;

@@ -162,6 +162,7 @@ pub(crate) fn check_role(caller: &Caller, route: &Route) -> Answer<()> {
 
 /// Handles a request on this node, on the node named in its `node` parameter, or on all nodes.
 async fn respond(route: &Route, call: Call, node_request: &NodeRequest) -> Answer<Reply> {
+    (route.check)(&call)?;
     if call.caller.is_node {
         return Ok((route.handler)(call).await);
     }

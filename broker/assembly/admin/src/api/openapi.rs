@@ -1,6 +1,6 @@
 //! `openapi.json`, generated from the routes and from the types of their requests and responses.
 
-use dunlin_api::parameter::{Parameter, ParameterType};
+use dunlin_api::parameter::{MAX_REPETITIONS, Parameter, ParameterType};
 use dunlin_process::version;
 use schemars::generate::SchemaSettings;
 use schemars::transform::{RecursiveTransform, Transform};
@@ -111,6 +111,9 @@ fn parameter(parameter: &Parameter) -> Value {
     let mut schema = parameter_schema(parameter.kind);
     if parameter.allows_empty {
         schema = json!({ "anyOf": [schema, { "const": "" }] });
+    }
+    if parameter.is_repeatable {
+        schema = json!({ "type": "array", "items": schema, "maxItems": MAX_REPETITIONS });
     }
     json!({
         "name": parameter.name,

@@ -56,9 +56,11 @@ fn overview_and_nodes() -> Vec<Route> {
 }
 
 fn clients() -> Vec<Route> {
-    use crate::clients::{details, list, merge, purge, subscriptions};
+    use crate::clients::{bulk, details, list, merge, purge, selection, subscriptions};
     vec![
-        merged(api::clients::LIST, list::list, merge::merge_pages),
+        merged(api::clients::LIST, list::list, merge::merge_pages)
+            .checked_by(selection::check_for_list),
+        plain(api::clients::DISCONNECT_MATCHING, bulk::disconnect_matching),
         merged(
             api::clients::SHOW,
             details::details_of,

@@ -58,10 +58,14 @@ pub fn merge(clients: impl Iterator<Item = BusyClient>) -> Vec<BusyClient> {
     busiest.into_iter().map(|(_, _, client)| client).collect()
 }
 
-/// Returns a session with its rates, unless it publishes nothing.
+/// Returns a session with its rates, unless it publishes nothing or belongs to no client.
 fn candidate(session: &Arc<Session>, now: Monotonic) -> Option<Candidate<&Arc<Session>>> {
     let rates = session.traffic_rates(now);
-    (rates.received > 0.0).then_some((rates.received, rates.received_bytes, session))
+    (rates.received > 0.0 && session.is_client()).then_some((
+        rates.received,
+        rates.received_bytes,
+        session,
+    ))
 }
 
 fn keep_busiest<T>(clients: &mut Vec<Candidate<T>>, client_id: impl Fn(&T) -> &str) {

@@ -22,7 +22,9 @@ use crate::tenant_scope;
 
 /// Time limit for a connection to return details about its client, and for other nodes to confirm that they received
 /// the client's will message.
-const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const DETAILS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Cause in the DISCONNECT of a client that an operator disconnects.
+pub(super) const DISCONNECTED_BY_OPERATOR: &str = "disconnected by the operator";
 /// Maximum number of past disconnects listed for a client.
 const MAX_DISCONNECTS: usize = 10;
 
@@ -87,8 +89,6 @@ pub async fn details_of(call: &Call) -> Answer<NodeClientDetails> {
             queue_age_seconds: Some(forecast.age),
             queue_full_in_seconds: Some(forecast.full_in),
             queue_drained_in_seconds: Some(forecast.drained_in),
-            received: details.map(|details| details.received),
-            sent: details.map(|details| details.sent),
             will: will.map(|(topic, delay)| Will {
                 topic: topic.to_string(),
                 delay_seconds: delay.as_secs(),
@@ -116,8 +116,8 @@ fn subscriptions(router: &Router, session: &Session) -> Vec<SubscriptionDetails>
 
 pub async fn disconnect(call: &Call) -> Answer<NoContent> {
     let (session, admin) = (find(call)?, &call.admin);
-    let what = "disconnected by the operator";
-    let was_connected = session.disconnect(ReasonCode::AdministrativeAction, what);
+    let was_connected =
+        session.disconnect(ReasonCode::AdministrativeAction, DISCONNECTED_BY_OPERATOR);
     if call.flag("session") == Some(true) {
         let evicted = admin.router.evict(&session.client_id, &admin.dispatch);
         let receipt = evicted

@@ -4,76 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dunlin_api::clients::{Client, Clients};
-use dunlin_reconciler::sessions;
-use dunlin_router::{ClientInfo, Listing, Router, Session};
+use dunlin_router::{Listing, Router, ScannedSession, Session};
 use serde_json::json;
 use tokio::task::yield_now;
 
-use super::order::{self, Order};
-use super::page::{finish_page, insert_into_page};
+use super::order::{self, Order, SortValue};
+use super::page::{finish_page, insert_into_page, is_on_page};
+use super::selection::{self, Selection};
 use super::summary::{field, state, summary};
-use crate::bridge_state::queued_messages;
+use super::users::Users;
 use crate::call::Call;
-use crate::context::Admin;
 use crate::http::reply::Answer;
-use crate::tenant_scope;
-
-/// Search criteria for sessions.
-struct Search<'c> {
-    search: Option<String>,
-    state: Option<&'c str>,
-    user: Option<&'c str>,
-    address: Option<&'c str>,
-}
-
-impl<'c> Search<'c> {
-    fn from_call(call: &'c Call) -> Self {
-        Search {
-            search: call.text("search").map(str::to_lowercase),
-            state: call.text("state"),
-            user: call.text("user"),
-            address: call.text("address"),
-        }
-    }
-
-    /// Returns whether the request sets no search criterion, so that every session matches.
-    fn is_empty(&self) -> bool {
-        self.search.is_none()
-            && self.state.is_none()
-            && self.user.is_none()
-            && self.address.is_none()
-    }
-
-    fn matches(&self, admin: &Admin, session: &Session, is_connected: bool) -> bool {
-        let in_state = match self.state {
-            None => true,
-            Some("connected") => is_connected,
-            Some("away") => !is_connected,
-            Some(_) => queued_messages(admin, session) > 0,
-        };
-        let asks_who = self.search.is_some() || self.user.is_some() || self.address.is_some();
-        in_state && (!asks_who || self.matches_client(admin, session, &session.client_info()))
-    }
-
-    fn matches_client(&self, admin: &Admin, session: &Session, info: &ClientInfo) -> bool {
-        let user = admin.listeners.borrow().user_of(session);
-        let user = user.as_deref();
-        let found = |search: &String| {
-            let has = |text: &str| text.to_lowercase().contains(search.as_str());
-            has(&session.client_id) || user.is_some_and(has)
-        };
-        let from = |search: &str| {
-            let address = info.address().map(|address| address.ip().to_string());
-            let begins = |address: &String| {
-                search.ends_with(['.', ':']) && address.starts_with(search) || address == search
-            };
-            address.as_ref().is_some_and(begins)
-        };
-        self.search.as_ref().is_none_or(found)
-            && self.user.is_none_or(|search| user == Some(search))
-            && self.address.is_none_or(from)
-    }
-}
 
 /// Returns the first `count` sessions after a cursor, in the default order. Returns `None` if the cursor or a client ID
 /// is very long, because the truncated sort keys of long IDs are ordered differently from the index.
@@ -105,40 +46,63 @@ async fn sessions_from_index(
     Some(sessions)
 }
 
+/// Lists the clients of this node. The route has run [`selection::check_for_list`].
 pub async fn list(call: &Call) -> Answer<Clients> {
-    let (admin, search) = (&call.admin, Search::from_call(call));
+    let admin = &call.admin;
+    let filter = selection::filter_of(call)?;
+    let selected = Selection::new(call, &filter);
     let (limit, after) = (call.limit(), call.text("after"));
     let order = Order::new(call.text("sort"), call.text("order"));
     let now = admin.router.now().monotonic;
     let (mut total, mut connected) = (0, 0);
     let mut page = BTreeMap::new();
-    let mut add = |session: Arc<Session>| {
-        let is_connected = session.is_connected();
-        if !tenant_scope::owns(&call.caller, &session.client_id)
-            || !search.matches(admin, &session, is_connected)
-        {
-            return;
-        }
+    // Of a million sessions, only the few thousand that enter the page allocate anything.
+    let mut key = String::new();
+    let mut add = |session: &Arc<Session>, is_connected: bool, value: SortValue<'_>| {
         total += 1;
         connected += usize::from(is_connected);
-        let value = field(admin, &session, now, order.field);
-        let key = order.key(&value, &session.client_id);
-        if after.is_none_or(|after| key.as_str() > after) {
-            insert_into_page(&mut page, limit, key, (session, value, is_connected));
+        order.write_key(&mut key, value, &session.client_id);
+        if after.is_none_or(|after| key.as_str() > after) && is_on_page(&page, limit, &key) {
+            let entry = (session.clone(), json!(value), is_connected);
+            insert_into_page(&mut page, limit, key.clone(), entry);
         }
     };
     if order == Order::BY_CLIENT_ID
-        && search.is_empty()
+        && selected.is_empty()
         && call.caller.tenant.is_none()
         && let Some(sessions) =
             sessions_from_index(&admin.router, after.unwrap_or_default(), limit + 1).await
     {
-        sessions.into_iter().for_each(&mut add);
+        for session in &sessions {
+            let value = SortValue::Text(Some(&*session.client_id));
+            add(session, session.is_connected(), value);
+        }
         let listing = Listing::of(&admin.router);
         total = listing.sessions();
         connected = listing.connected().min(total);
     } else {
-        sessions::for_each(&admin.router, add).await;
+        let users = Users::of(admin);
+        let clock = admin.router.read_clock();
+        let visit = |scanned: &ScannedSession| {
+            let session = &scanned.session;
+            let is_connected = selected.is_connected(session);
+            let value = match order.field {
+                "user" => {
+                    return users.with_client(session, |client, _| {
+                        add(session, is_connected, SortValue::Text(client.user));
+                    });
+                }
+                "since_at" => {
+                    let since = session.read_client(|client| client.since);
+                    SortValue::Count(Some(clock.date_ms(since)))
+                }
+                "queued_messages" => SortValue::Count(Some(scanned.pending_messages() as u64)),
+                name => field(admin, session, now, name),
+            };
+            add(session, is_connected, value);
+        };
+        let needs_queue = order.field == "queued_messages";
+        selected.for_each(admin, needs_queue, visit).await;
     }
     let next = finish_page(&mut page, limit);
     let clients = page.into_values().map(|(session, value, is_connected)| {
@@ -147,7 +111,7 @@ pub async fn list(call: &Call) -> Answer<Clients> {
         let mut client = json!(summary(admin, &session, now));
         client[order.field] = value;
         let mut client: Client =
-            serde_json::from_value(client).expect("`field` returns the type of the field");
+            serde_json::from_value(client).expect("a sort value has the type of its field");
         client.state = state(is_connected).into();
         client.connected = is_connected;
         client

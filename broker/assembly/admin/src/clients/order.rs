@@ -3,8 +3,8 @@
 //! Each client has a key, a text whose byte order is the requested order. The key of the last client on a page is the
 //! cursor of the next page, so all nodes continue at the same place and their pages can be merged.
 
-use data_encoding::HEXLOWER;
 use dunlin_api::clients::SORT_FIELDS;
+use serde::Serialize;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -21,6 +21,15 @@ pub struct Order {
     /// One of [`SORT_FIELDS`].
     pub field: &'static str,
     is_descending: bool,
+}
+
+/// Value of a client in the sorted field. It is serialized like that field.
+#[derive(Clone, Copy, Serialize)]
+#[serde(untagged)]
+pub enum SortValue<'v> {
+    Text(Option<&'v str>),
+    Count(Option<u64>),
+    Rate(f64),
 }
 
 impl Order {
@@ -48,18 +57,36 @@ impl Order {
         if self.is_descending { "desc" } else { "asc" }
     }
 
-    /// Returns the sort key of a client. `value` is the client's value in the sorted field.
+    /// Returns the sort key of a client in a response. `value` is the client's value in the sorted field.
     pub fn key(self, value: &Value, client_id: &str) -> String {
-        let mut key = String::with_capacity(17 + client_id.len().min(MAX_COMPARED_BYTES));
+        let value = if TEXT_FIELDS.contains(&self.field) {
+            SortValue::Text(value.as_str())
+        } else {
+            SortValue::Rate(value.as_f64().unwrap_or_default())
+        };
+        let mut key = String::new();
+        self.write_key(&mut key, value, client_id);
+        key
+    }
+
+    /// Replaces the content of `key` with the sort key of a client.
+    pub fn write_key(self, key: &mut String, value: SortValue<'_>, client_id: &str) {
+        key.clear();
         if self != Self::BY_CLIENT_ID {
             let mask = if self.is_descending { 0xff } else { 0 };
-            if TEXT_FIELDS.contains(&self.field) {
-                let text = value.as_str().unwrap_or_default();
-                push_hex(&mut key, compared_part(text).as_bytes(), mask);
-            } else {
-                // The bits of non-negative floating-point numbers have the same order as the numbers.
-                let number = value.as_f64().unwrap_or_default();
-                push_hex(&mut key, &number.to_be_bytes(), mask);
+            // The bits of non-negative floating-point numbers have the same order as the numbers.
+            match value {
+                SortValue::Text(text) => {
+                    push_hex(
+                        key,
+                        compared_part(text.unwrap_or_default()).as_bytes(),
+                        mask,
+                    );
+                }
+                SortValue::Count(count) => {
+                    push_hex(key, &(count.unwrap_or_default() as f64).to_be_bytes(), mask);
+                }
+                SortValue::Rate(rate) => push_hex(key, &rate.to_be_bytes(), mask),
             }
             // The terminator `.` sorts before all hexadecimal digits and `~` after them, so a text comes before longer
             // texts that start with it in ascending order, and after them in descending order.
@@ -67,9 +94,8 @@ impl Order {
         }
         key.push_str(compared_part(client_id));
         if client_id.len() > MAX_COMPARED_BYTES {
-            push_hex(&mut key, &Sha256::digest(client_id)[..16], 0);
+            push_hex(key, &Sha256::digest(client_id)[..16], 0);
         }
-        key
     }
 }
 
@@ -87,8 +113,12 @@ fn compared_part(text: &str) -> &str {
 
 /// Appends two hexadecimal digits for each byte, after inverting the bits in `mask`.
 fn push_hex(key: &mut String, bytes: &[u8], mask: u8) {
-    let masked = Vec::from_iter(bytes.iter().map(|byte| byte ^ mask));
-    HEXLOWER.encode_append(&masked, key);
+    // `& 0x7f` lets the compiler omit the code for characters of several bytes.
+    let digit = |value: u8| char::from(b"0123456789abcdef"[usize::from(value & 15)] & 0x7f);
+    for byte in bytes.iter().map(|byte| byte ^ mask) {
+        key.push(digit(byte >> 4));
+        key.push(digit(byte));
+    }
 }
 
 #[cfg(test)]
@@ -109,6 +139,24 @@ mod tests {
                 assert!(key("desc", &pair[0], "a") < key("desc", &pair[0], "b"));
             }
         }
+    }
+
+    #[test]
+    fn a_scan_and_a_merge_give_a_client_the_same_key() {
+        for (field, value) in [
+            ("user", SortValue::Text(Some("ada"))),
+            ("user", SortValue::Text(None)),
+            ("sent", SortValue::Count(Some(600))),
+            ("sent", SortValue::Count(None)),
+            ("sent_per_second", SortValue::Rate(0.1)),
+        ] {
+            let order = Order::new(Some(field), None);
+            let mut key = String::from("earlier");
+            order.write_key(&mut key, value, "a");
+            assert_eq!(key, order.key(&json!(value), "a"), "{field}");
+        }
+        let key = Order::new(Some("sent"), None).key(&json!(1), "a");
+        assert_eq!(key, "c00fffffffffffff~a");
     }
 
     #[test]

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 /// Inserts an entry into a page of a sorted list. The page keeps the entries with the `limit + 1` smallest keys. The
 /// last of them only shows that another page follows, and [`finish_page`] removes it.
 pub fn insert_into_page<K: Ord, V>(page: &mut BTreeMap<K, V>, limit: usize, key: K, value: V) {
-    let is_full = page.len() > limit;
-    if is_full && page.last_key_value().is_some_and(|(last, _)| *last <= key) {
+    if !is_on_page(page, limit, &key) {
         return;
     }
     page.insert(key, value);
@@ -17,6 +16,11 @@ pub fn insert_into_page<K: Ord, V>(page: &mut BTreeMap<K, V>, limit: usize, key:
         page.len() <= limit + 1,
         "a page has at most one entry beyond its limit"
     );
+}
+
+/// Returns whether [`insert_into_page`] would keep an entry with this key.
+pub fn is_on_page<K: Ord, V>(page: &BTreeMap<K, V>, limit: usize, key: &K) -> bool {
+    page.len() <= limit || page.last_key_value().is_none_or(|(last, _)| key < last)
 }
 
 /// Removes the entry beyond `limit` from a page filled by [`insert_into_page`]. Returns the cursor of the next page, or

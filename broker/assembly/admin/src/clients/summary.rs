@@ -3,10 +3,11 @@
 use dunlin_api::clients::Client;
 use dunlin_codec::Version;
 use dunlin_connection::BRIDGE_CLIENT_ID_PREFIX;
-use dunlin_router::{Session, TrafficRates};
+use dunlin_router::{Session, TrafficRates, TrafficTotals};
 use dunlin_time::Monotonic;
-use serde_json::Value;
 
+use super::order::SortValue;
+use super::users::Users;
 use crate::bridge_state::queued_messages;
 use crate::context::Admin;
 
@@ -16,6 +17,12 @@ pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Client {
     let rates = traffic_rates(admin, session, now);
     let connected = session.is_connected();
     let user = admin.listeners.borrow().user_of(session);
+    let totals = session.traffic_totals();
+    let users = Users::of(admin);
+    let (attributes, uses_old_password) =
+        session.read_client(|client| (users.attributes(client), users.uses_old_password(client)));
+    let properties = info.labels.properties();
+    let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
     Client {
         client_id: session.client_id.to_string(),
         node: admin.name.clone(),
@@ -30,6 +37,13 @@ pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Client {
         queued_bytes: session.queued_bytes(),
         persistent: session.is_persistent(),
         subscription_count: admin.router.subscription_count(session),
+        received: totals.map(|totals| totals.received),
+        received_bytes: totals.map(|totals| totals.received_bytes),
+        sent: totals.map(|totals| totals.sent),
+        sent_bytes: totals.map(|totals| totals.sent_bytes),
+        attributes: Some(attributes),
+        properties: Some(properties.collect()),
+        uses_old_password: Some(uses_old_password),
         received_per_second: Some(round_rate(rates.received)),
         received_bytes_per_second: Some(round_rate(rates.received_bytes)),
         sent_per_second: Some(round_rate(rates.sent)),
@@ -38,26 +52,34 @@ pub fn summary(admin: &Admin, session: &Session, now: Monotonic) -> Client {
     }
 }
 
-/// Returns one of the sortable fields of [`summary`], without computing the other fields.
-pub fn field(admin: &Admin, session: &Session, now: Monotonic, name: &str) -> Value {
+/// Returns one of the sortable fields of [`summary`] for the session of a client, without computing the others. A scan
+/// finds `user`, `since_at` and `queued_messages` itself.
+pub fn field<'v>(
+    admin: &'v Admin,
+    session: &'v Session,
+    now: Monotonic,
+    name: &str,
+) -> SortValue<'v> {
+    let count = |count: usize| SortValue::Count(Some(count as u64));
+    let rate =
+        |of: fn(TrafficRates) -> f64| SortValue::Rate(round_rate(of(session.traffic_rates(now))));
+    let total = |of: fn(TrafficTotals) -> u64| SortValue::Count(session.traffic_totals().map(of));
     match name {
-        "user" => admin.listeners.borrow().user_of(session).as_deref().into(),
-        "node" => admin.name.as_str().into(),
-        "version" => session.client_info().version.map(version_name).into(),
-        "since_at" => {
-            let since = session.client_info().since;
-            admin.router.read_clock().date_ms(since).into()
-        }
-        "subscription_count" => admin.router.subscription_count(session).into(),
-        "queued_messages" => queued_messages(admin, session).into(),
-        "queued_bytes" => session.queued_bytes().into(),
-        "received_per_second" => round_rate(session.traffic_rates(now).received).into(),
-        "received_bytes_per_second" => round_rate(session.traffic_rates(now).received_bytes).into(),
-        "sent_per_second" => round_rate(traffic_rates(admin, session, now).sent).into(),
-        "sent_bytes_per_second" => round_rate(traffic_rates(admin, session, now).sent_bytes).into(),
+        "node" => SortValue::Text(Some(admin.name.as_str())),
+        "version" => SortValue::Text(session.read_client(|it| it.version).map(version_name)),
+        "subscription_count" => count(admin.router.subscription_count(session)),
+        "queued_bytes" => count(session.queued_bytes()),
+        "received_per_second" => rate(|rates| rates.received),
+        "received_bytes_per_second" => rate(|rates| rates.received_bytes),
+        "sent_per_second" => rate(|rates| rates.sent),
+        "sent_bytes_per_second" => rate(|rates| rates.sent_bytes),
+        "received" => total(|totals| totals.received),
+        "received_bytes" => total(|totals| totals.received_bytes),
+        "sent" => total(|totals| totals.sent),
+        "sent_bytes" => total(|totals| totals.sent_bytes),
         _ => {
             debug_assert_eq!(name, "client_id", "every sortable field has a value");
-            Value::from(&*session.client_id)
+            SortValue::Text(Some(&*session.client_id))
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Query strings, and the valid values of parameters.
 
-use dunlin_api::parameter::{Parameter, ParameterType};
+use dunlin_api::parameter::{MAX_REPETITIONS, Parameter, ParameterType};
 use dunlin_queues::{Start, Starts};
 use dunlin_text::percent;
 use dunlin_topic::{TopicFilter, TopicName};
@@ -11,7 +11,7 @@ const CACHE_BYPASS: &str = "_";
 /// Parses a query string.
 ///
 /// # Errors
-/// A parameter is unknown, occurs twice or has an invalid value, or a required one is missing.
+/// A parameter is unknown, occurs too often or has an invalid value, or a required one is missing.
 pub fn parse(
     query: Option<&str>,
     known: &'static [Parameter],
@@ -29,8 +29,13 @@ pub fn parse(
         let Some(parameter) = known.iter().find(|parameter| parameter.name == name) else {
             return Err(format!("unknown parameter {name:?}"));
         };
-        if given.iter().any(|(earlier, _)| earlier.name == name) {
-            return Err(format!("{name} occurs twice"));
+        let earlier = given.iter().filter(|(earlier, _)| earlier.name == name);
+        match earlier.count() {
+            1 if !parameter.is_repeatable => return Err(format!("{name} occurs twice")),
+            MAX_REPETITIONS => {
+                return Err(format!("{name} occurs more than {MAX_REPETITIONS} times"));
+            }
+            _ => {}
         }
         let takes = |value: &String| parameter.is_absent(value) || accepts(parameter.kind, value);
         let value = decoded(value).filter(takes);
@@ -117,5 +122,14 @@ mod tests {
         }
         const NEEDED: &[Parameter] = &[AFTER.required()];
         assert!(parse(None, NEEDED).is_err() && parse(Some("after=1"), NEEDED).is_ok());
+    }
+
+    #[test]
+    fn a_repeatable_parameter_keeps_all_its_values() {
+        const KNOWN: &[Parameter] = &[Parameter::text("tag", "").repeatable()];
+        let both = vec![("tag", "a=1".into()), ("tag", "b".into())];
+        assert_eq!(parse(Some("tag=a=1&tag=b"), KNOWN), Ok(both));
+        let repeated = |count| parse(Some(&"tag=a&".repeat(count)), KNOWN);
+        assert!(repeated(MAX_REPETITIONS).is_ok() && repeated(MAX_REPETITIONS + 1).is_err());
     }
 }

@@ -32,6 +32,7 @@ pub fn flooding_client_problems(admin: &Admin, sessions: &[Arc<Session>]) -> Vec
     let now = admin.router.now().monotonic;
     let rates = sessions
         .iter()
+        .filter(|it| it.is_client())
         .map(|it| (&*it.client_id, it.traffic_rates(now).received));
     let records = admin.live_stats.records.borrow();
     let mut floods = admin.live_stats.floods.borrow_mut();

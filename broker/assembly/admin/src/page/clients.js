@@ -92,9 +92,8 @@ export async function clients(signal) {
   }
   function row(one) {
     const { client_id: id, since_at: at, queued_messages: queued } = one;
-    const [mark, note] = one.remote_connected === false ? ["bad", h("small.down", "remote down")]
-      : one.state === "away" ? ["away", h("small", "offline")] : ["on"];
-    // Several nodes can have a session for the same bridge.
+    const [mark, note] = one.state === "away" ? ["away", h("small", "offline")] : ["on"];
+    // A session that moves can be listed by two nodes.
     return h("tr", { "data-id": one.node + "/" + id, "data-chosen": id === open },
       h("td.name.marked", icon(mark), clientLink(id), note),
       h("td.number", messageRate(one.received_per_second)), h("td.number.wide", byteRate(one.received_bytes_per_second)),

@@ -102,9 +102,10 @@ impl ConnectingClient {
             client.mqtt.assume_peer_holds_stale_packet_ids();
         }
         client.resume_rates(self.admission.recent_rates(), has_assigned_id);
-        // The metrics don't count connections of other cluster nodes as clients.
+        // The metrics don't count connections of bridges and other cluster nodes as clients.
         let counters = &worker.counters;
-        counters.add(Counter::ConnectionsOpened, u64::from(!client.is_node()));
+        let is_counted = client.kind == ClientKind::Ordinary;
+        counters.add(Counter::ConnectionsOpened, u64::from(is_counted));
         worker.count_connection(1);
         let mut output = Output::default();
         let mut subscriber = Subscriber::new(counters.turn_start_us());

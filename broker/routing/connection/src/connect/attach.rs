@@ -331,6 +331,7 @@ impl ConnectingClient {
             password_version: grant.password_version.map(|version| version.0),
             certificate_serial: self.certificate_serial.clone().map(|serial| serial as _),
             revocation: None,
+            labels: self.labels.clone(),
         }
     }
 }

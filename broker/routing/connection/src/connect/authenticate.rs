@@ -12,7 +12,7 @@ use dunlin_auth::{
 use dunlin_codec::{Connect, Packet, ReasonCode, Version};
 use dunlin_metrics::{Counter, DenialReason, Timing};
 use dunlin_net::{ClientCertificate, ExpectedProtocol, Peer, detect_wrong_protocol};
-use dunlin_router::{EventDetails, NODE_CLIENT_ID_PREFIX};
+use dunlin_router::{EventDetails, Labels, NODE_CLIENT_ID_PREFIX};
 use dunlin_session::{Failure, Handshake, Negotiated};
 use dunlin_topic::tenant;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -100,6 +100,7 @@ impl ConnectingClient {
                 deadline,
             )
             .await?;
+        self.labels = labels_of(&grant, &request, self.event_properties.as_ref());
         if limits.client_id_from_username {
             use_username_as_client_id(&mut negotiated, grant.username.as_deref())?;
         }
@@ -458,6 +459,15 @@ fn connect_request(connect: &Connect<'_>, peer: &Peer) -> ConnectRequest {
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect(),
     }
+}
+
+/// Returns the labels of a client that has logged in. A relayed client gets the same ones on both nodes, because the
+/// relaying node passes on its CONNECT and its grant.
+fn labels_of(grant: &Grant, request: &ConnectRequest, properties: Option<&EventDetails>) -> Labels {
+    let password = request.password.as_deref();
+    let data = request.authentication.as_ref().map(|it| &*it.data);
+    let credentials = [password, data].map(Option::unwrap_or_default);
+    Labels::of_login(&grant.attributes, &credentials, properties)
 }
 
 fn certificate_for_login(certificate: &ClientCertificate) -> Certificate {

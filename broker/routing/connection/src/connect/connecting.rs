@@ -9,7 +9,7 @@ use dunlin_auth::network_of;
 use dunlin_codec::{Decoded, MAX_CONNECT_SIZE, Packet, ReasonCode, Version, decode};
 use dunlin_metrics::{Counter, Incident};
 use dunlin_net::{CertificateSerial, Peer, Stream};
-use dunlin_router::EventDetails;
+use dunlin_router::{EventDetails, Labels};
 use dunlin_session::{Failure, Handshake, Negotiated, ServerOptions};
 use tokio::io::AsyncWriteExt;
 use tokio::time::sleep;
@@ -50,6 +50,8 @@ pub(crate) struct ConnectingClient {
     pub login: Option<Login>,
     /// Properties of CONNECT for the connect event.
     pub event_properties: Option<EventDetails>,
+    /// Attributes and properties of the client. Empty until it has logged in.
+    pub labels: Labels,
 }
 
 /// User name that a client claims.

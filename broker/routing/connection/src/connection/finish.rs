@@ -14,6 +14,7 @@ use crate::client::Client;
 use crate::close_reason::{CloseReason, limit_counter};
 use crate::connection::Connection;
 use crate::connection::partial_packet::PartialPacket;
+use crate::listener::ClientKind;
 use crate::output::socket::close;
 use crate::worker::Worker;
 
@@ -189,7 +190,7 @@ impl Connection {
 
     fn count_close(&self, reason: &CloseReason) {
         let counters = &self.worker.counters;
-        if !self.client.is_node() {
+        if self.client.kind == ClientKind::Ordinary {
             counters.add(Counter::ConnectionsClosed, 1);
             counters.record_disconnect(reason.kind());
         }

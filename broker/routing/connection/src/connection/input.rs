@@ -97,14 +97,12 @@ impl Connection {
         outcome
     }
 
-    /// Adds the messages of a turn to the connection's totals and to the client's rates.
+    /// Adds the messages of a turn to the client's totals and rates.
     pub fn count_messages(&mut self, turn: &Turn<'_, '_>) {
         let messages = turn.messages;
         if messages.received == 0 && messages.sent == 0 {
             return;
         }
-        self.publisher.messages += messages.received;
-        self.subscriber.messages += messages.sent;
         let traffic = Traffic {
             received: messages.received.try_into().unwrap_or(u32::MAX),
             sent: messages.sent.try_into().unwrap_or(u32::MAX),

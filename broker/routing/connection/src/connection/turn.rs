@@ -303,8 +303,6 @@ impl Connection {
                 .inflight_deliveries()
                 .find_map(|delivery| self.worker.router.accepted_ms(&delivery.message)),
             streams: streams.unwrap_or_default(),
-            received: self.publisher.messages,
-            sent: self.subscriber.messages,
             will: will.map(|will| (will.topic.clone(), will.delay)),
             principal: Some(Arc::new(self.client.permissions.principal.clone())),
         }

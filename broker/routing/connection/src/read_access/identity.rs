@@ -46,6 +46,7 @@ pub(crate) fn encode(
         login: client.login,
         is_remote: !client.is_local,
         details: principal.details().map(stored_details),
+        labels: client.labels.encoded().into(),
     };
     identity.encode()
 }

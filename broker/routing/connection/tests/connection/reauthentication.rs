@@ -30,6 +30,42 @@ impl Authenticator for TrustingAuthenticator {
     }
 }
 
+/// Authenticator that derives the attributes of user "a" from one byte of authentication data.
+struct LabellingAuthenticator;
+
+impl Authenticator for LabellingAuthenticator {
+    fn authenticate<'a>(
+        &'a self,
+        request: &'a ConnectRequest,
+    ) -> BoxFuture<'a, AuthenticatorOutcome> {
+        let byte = request.authentication.as_ref().unwrap().data[0];
+        let mut grant = Grant::for_user(Some("a".to_owned()));
+        grant.attributes = vec![
+            ("code".into(), byte.to_string()),
+            ("echo".into(), char::from(byte).to_string()),
+        ];
+        Box::pin(async { AuthenticatorOutcome::Granted(grant) })
+    }
+}
+
+#[tokio::test]
+async fn a_reauthentication_replaces_the_attributes_but_reveals_no_credentials() {
+    run(async {
+        let access = AccessPolicy::allow_all().with_authenticator(Arc::new(LabellingAuthenticator));
+        let broker = Broker::with_access(access);
+        let mut stream = TcpStream::connect(broker.address).await.unwrap();
+        let connect = &b"\x10\x16\0\x04MQTT\x05\x02\0\0\x08\x15\0\x01m\x16\0\x01a\0\x01c"[..];
+        let auth = &b"\xF0\x0A\x19\x08\x15\0\x01m\x16\0\x01b"[..];
+        for (sent, code) in [(connect, "97"), (auth, "98")] {
+            stream.write_all(sent).await.unwrap();
+            packet(&mut stream).await;
+            let labels = broker.router.session("c").unwrap().client_info().labels;
+            assert_eq!(Vec::from_iter(labels.attributes()), [("code", code)]);
+        }
+    })
+    .await;
+}
+
 /// Connects as user "a" with authentication method "m", then re-authenticates as `name`. Returns the broker's response
 /// to that.
 async fn reauthenticate_as(name: u8) -> Vec<u8> {

@@ -2,6 +2,8 @@
 //!
 //! Both can contain credentials, and events are stored and have many readers. So the operator names those that appear.
 
+use std::borrow::Cow;
+
 use dunlin_codec::{Properties, Property};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -36,14 +38,14 @@ impl EventDetails {
         let mut room = Room::new(&json!({ USER_PROPERTY: {}, USER_PROPERTY_PAIRS: [] }));
         // Standard properties come first, so that User Properties can't displace them.
         for (name, value) in properties.iter().filter_map(standard_property) {
-            if is_selected(names, name) && room.take(&json!({ name: value })) {
+            if Self::selects(names, name) && room.take(&json!({ name: value })) {
                 details.members.insert(name.into(), value);
             }
         }
         let mut last_values = Map::new();
         let mut pairs = Vec::new();
         for (name, value) in properties.user_properties() {
-            if !is_selected(names, name) || !room.may_fit(name, value) {
+            if !Self::selects(names, name) || !room.may_fit(name, value) {
                 continue;
             }
             let pair = json!({ "key": name, "value": value });
@@ -72,7 +74,7 @@ impl EventDetails {
         let mut room = Room::new(&json!({}));
         for (name, value) in attributes {
             if !name.starts_with('$')
-                && is_selected(names, name)
+                && Self::selects(names, name)
                 && !details.members.contains_key(name)
                 && room.take(&json!({ name: value }))
             {
@@ -81,6 +83,25 @@ impl EventDetails {
         }
         details.is_truncated = room.is_exceeded;
         Some(details)
+    }
+
+    /// Returns whether `names`, the value of a setting, selects the property or attribute `name`.
+    pub fn selects(names: &[String], name: &str) -> bool {
+        names.iter().any(|entry| entry == ALL || entry == name)
+    }
+
+    /// Returns the names and values of the standard properties, followed by the last value of each User Property.
+    pub(crate) fn properties(&self) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
+        let user_properties = self.members.get(USER_PROPERTY).and_then(Value::as_object);
+        let all = self
+            .members
+            .iter()
+            .chain(user_properties.into_iter().flatten());
+        all.filter_map(|(name, value)| match value {
+            Value::String(text) => Some((name.as_str(), Cow::from(text.as_str()))),
+            Value::Number(number) => Some((name.as_str(), Cow::from(number.to_string()))),
+            _ => None,
+        })
     }
 
     /// Returns whether selected values are missing because of [`MAX_EVENT_DETAILS_BYTES`].
@@ -127,10 +148,6 @@ impl Room {
         }
         left.is_some()
     }
-}
-
-fn is_selected(names: &[String], name: &str) -> bool {
-    names.iter().any(|entry| entry == ALL || entry == name)
 }
 
 /// Returns the name and value of a property of CONNECT or DISCONNECT, except for User Properties and Authentication Data.

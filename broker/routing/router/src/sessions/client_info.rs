@@ -2,13 +2,17 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use dunlin_codec::Version;
 use dunlin_time::WallTime;
+
+use super::labels::Labels;
+use super::shared_values::SharedValues;
 
 /// Information about the client that is connected to a session, or was connected last.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +44,20 @@ pub struct ClientInfo {
     pub certificate_serial: Option<Arc<dyn Any + Send + Sync>>,
     /// Set if the client has lost its access since it connected.
     pub revocation: Option<Revocation>,
+    /// Attributes of the client's login, and selected properties of its CONNECT.
+    pub labels: Labels,
+}
+
+/// Part of a [`ClientInfo`] that filters and sort orders need, borrowed from the session.
+#[derive(Clone, Copy)]
+pub struct ClientView<'c> {
+    pub user: Option<&'c str>,
+    pub address: Option<IpAddr>,
+    pub since: WallTime,
+    pub version: Option<Version>,
+    pub login: u32,
+    pub password_version: Option<NonZeroU32>,
+    origin: &'c Origin,
 }
 
 /// Consequence of a client's loss of access, from least to most severe.
@@ -68,19 +86,54 @@ pub(super) struct PackedClientInfo {
     password_version: Option<NonZeroU32>,
 }
 
-/// Listener and certificate of a client. Has the size of the listener's name, so that only sessions with a certificate
-/// or a second name need memory for them.
+/// Listener, certificate and labels of a client. Has the size of the listener's name, so that only sessions with a
+/// certificate, a second name or labels need memory for them.
 #[derive(Clone)]
 enum Origin {
     Listener(Arc<str>),
-    /// Client with a certificate or a relay's listener, or `None` if the listener is unknown.
+    /// Client with a certificate, a relay's listener or labels, or `None` if the listener is unknown.
     Detailed(Option<Arc<DetailedOrigin>>),
 }
 
+#[derive(Clone)]
 struct DetailedOrigin {
     listener: Arc<str>,
     relay_listener: Option<Arc<str>>,
     serial: Option<Arc<dyn Any + Send + Sync>>,
+    labels: Labels,
+}
+
+/// Origins without a certificate. A fleet has few different ones, so its labels cost no memory per session.
+static SHARED_ORIGINS: LazyLock<SharedValues<DetailedOrigin>> =
+    LazyLock::new(SharedValues::default);
+
+impl DetailedOrigin {
+    fn into_shared(self) -> Arc<Self> {
+        if self.serial.is_some() {
+            return Arc::new(self);
+        }
+        SHARED_ORIGINS.share(&self, || Arc::new(self.clone()))
+    }
+
+    /// Returns the values that distinguish the origins in [`SHARED_ORIGINS`].
+    fn key(&self) -> (&str, Option<&str>, usize) {
+        let relay_listener = self.relay_listener.as_deref();
+        (&*self.listener, relay_listener, self.labels.allocation_id())
+    }
+}
+
+impl PartialEq for DetailedOrigin {
+    fn eq(&self, other: &Self) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for DetailedOrigin {}
+
+impl Hash for DetailedOrigin {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.key().hash(state);
+    }
 }
 
 const _: () = assert!(size_of::<Origin>() == size_of::<Arc<str>>());
@@ -88,6 +141,21 @@ const _: () = assert!(size_of::<Origin>() == size_of::<Arc<str>>());
 impl Default for Origin {
     fn default() -> Self {
         Origin::Detailed(None)
+    }
+}
+
+impl Origin {
+    fn labels(&self) -> &Labels {
+        match self {
+            Origin::Detailed(Some(origin)) => &origin.labels,
+            _ => Labels::none(),
+        }
+    }
+}
+
+impl<'c> ClientView<'c> {
+    pub fn labels(&self) -> &'c Labels {
+        self.origin.labels()
     }
 }
 
@@ -115,6 +183,29 @@ impl PackedClientInfo {
         }
     }
 
+    /// Calls `read` without copying anything that is reference-counted.
+    pub fn read<T>(&mut self, read: impl FnOnce(ClientView<'_>) -> T) -> T {
+        // Fields can only be borrowed after they are moved out.
+        let original = std::mem::take(self);
+        let user = original.user;
+        let origin = original.origin;
+        let result = read(ClientView {
+            user: user.as_deref(),
+            address: original.ip,
+            since: original.since,
+            version: original.version,
+            login: original.bits & LOGIN_MASK,
+            password_version: original.password_version,
+            origin: &origin,
+        });
+        *self = PackedClientInfo {
+            user,
+            origin,
+            ..original
+        };
+        result
+    }
+
     pub fn revocation(&self) -> Option<Revocation> {
         if self.bits & SESSION_REVOKED != 0 {
             Some(Revocation::Session)
@@ -134,13 +225,15 @@ impl From<ClientInfo> for PackedClientInfo {
         let flags = (u32::from(info.is_relayed) * RELAYED) | (u32::from(info.is_local) * LOCAL);
         let origin = match (info.listener, info.relay_listener, info.certificate_serial) {
             (None, ..) => Origin::default(),
-            (Some(listener), None, None) => Origin::Listener(listener),
+            (Some(listener), None, None) if info.labels.is_empty() => Origin::Listener(listener),
             (Some(listener), relay_listener, serial) => {
-                Origin::Detailed(Some(Arc::new(DetailedOrigin {
+                let origin = DetailedOrigin {
                     listener,
                     relay_listener,
                     serial,
-                })))
+                    labels: info.labels,
+                };
+                Origin::Detailed(Some(origin.into_shared()))
             }
         };
         PackedClientInfo {
@@ -162,6 +255,7 @@ impl From<PackedClientInfo> for ClientInfo {
         let ip = packed.ip;
         let port = packed.port;
         let origin = packed.origin;
+        let labels = origin.labels().clone();
         let (listener, relay_listener, certificate_serial) = match origin {
             Origin::Listener(listener) => (Some(listener), None, None),
             Origin::Detailed(Some(origin)) => (
@@ -184,6 +278,7 @@ impl From<PackedClientInfo> for ClientInfo {
             listener,
             relay_listener,
             certificate_serial,
+            labels,
         }
     }
 }
@@ -205,10 +300,6 @@ pub struct ConnectionDetails {
     pub oldest_inflight_ms: Option<u64>,
     /// Streams with messages that wait for the client, by name.
     pub streams: BTreeMap<String, StreamBacklog>,
-    /// Number of messages that the client has published on this connection.
-    pub received: u64,
-    /// Number of messages sent to the client on this connection.
-    pub sent: u64,
     /// Topic and delay of the will.
     pub will: Option<(Box<str>, Duration)>,
     /// Identity of the client for access rules: a `dunlin_auth::Principal`. Its type is hidden, because the router

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
+use std::hint::black_box;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -42,9 +43,9 @@ pub(crate) struct Directory {
     pub unloaded: UnloadedSessions,
     /// Number of sessions, including those that aren't loaded yet.
     len: AtomicUsize,
-    /// Number of sessions that are queues for other nodes, declared queues or streams.
+    /// Number of sessions of bridges, other nodes, declared queues and streams.
     unlisted: AtomicUsize,
-    /// Number of sessions with a connection, except the queues for other nodes, declared queues and streams.
+    /// Number of sessions of clients that have a connection.
     connected_clients: AtomicUsize,
     /// Number of shards whose sorted index of client IDs is built. The indexes are built one shard at a time, starting
     /// at shard 0.
@@ -65,7 +66,7 @@ pub(crate) struct Directory {
 #[derive(Default)]
 struct Entries {
     table: HashTable<DirectoryEntry>,
-    /// Sorted IDs of the clients and bridges. `None` until an operator first lists the clients.
+    /// Sorted IDs of the clients. `None` until an operator first lists the clients.
     sorted: Option<BTreeSet<Arc<str>>>,
 }
 
@@ -73,7 +74,7 @@ impl Entries {
     fn sorted(&mut self) -> &BTreeSet<Arc<str>> {
         self.sorted.get_or_insert_with(|| {
             let sessions = self.table.iter().map(|entry| &entry.session);
-            let clients = sessions.filter(|session| session.owner().appears_in_client_list());
+            let clients = sessions.filter(|session| session.is_client());
             clients.map(|session| session.client_id.clone()).collect()
         })
     }
@@ -84,6 +85,20 @@ pub(crate) struct DirectoryEntry {
     pub owner: SessionOwner,
     /// Number of the newest connection that requested the session.
     pub connection_number: u64,
+}
+
+/// Session in a [scan](crate::Listing::for_each_loaded).
+pub struct ScannedSession {
+    pub session: Arc<Session>,
+    /// Number of messages that were sent to an offline client and not acknowledged, if the scan has asked for it.
+    unacknowledged: usize,
+}
+
+impl ScannedSession {
+    /// Returns [`Router::pending_messages`](crate::Router::pending_messages) without a search in the directory.
+    pub fn pending_messages(&self) -> usize {
+        self.unacknowledged + self.session.queue_len()
+    }
 }
 
 /// Current owner of a session's state.
@@ -144,20 +159,20 @@ impl Directory {
         self.len.fetch_add(sessions, Ordering::Relaxed);
     }
 
-    /// Returns the number of sessions of clients and bridges.
+    /// Returns the number of sessions of clients.
     pub fn clients(&self) -> usize {
         self.len()
             .saturating_sub(self.unlisted.load(Ordering::Relaxed))
     }
 
-    /// Returns the number of sessions of clients and bridges that have a connection.
+    /// Returns the number of sessions of clients that have a connection.
     pub fn connected_clients(&self) -> usize {
         self.connected_clients.load(Ordering::Relaxed)
     }
 
     /// Sets whether a client is connected to a session. Only the session's owner may call this.
     pub fn set_connected(&self, session: &Session, is_connected: bool) {
-        if session.owner().appears_in_client_list() && session.is_connected() != is_connected {
+        if session.is_client() && session.is_connected() != is_connected {
             if is_connected {
                 self.connected_clients.fetch_add(1, Ordering::Relaxed);
             } else {
@@ -178,7 +193,7 @@ impl Directory {
         true
     }
 
-    /// Returns the first `count` IDs of clients and bridges that are greater than `after`.
+    /// Returns the first `count` IDs of clients that are greater than `after`.
     pub fn client_ids(&self, after: &str, count: usize) -> Vec<Arc<str>> {
         let mut page = Page::new(count);
         for shard in &self.shards {
@@ -233,6 +248,24 @@ impl Directory {
     pub fn sessions_in_shard(&self, shard: usize) -> Option<Vec<Arc<Session>>> {
         let table = &self.shards.get(shard)?.lock().table;
         Some(table.iter().map(|entry| entry.session.clone()).collect())
+    }
+
+    /// Appends the sessions of the clients in a shard to `found`. They are copied, so that workers don't wait for the
+    /// lock while a scan examines them.
+    pub fn copy_clients(&self, shard: usize, needs_queue: bool, found: &mut Vec<ScannedSession>) {
+        let entries = self.shards[shard].lock();
+        // Plain loads wait for memory in parallel, unlike the atomic operations of `clone`.
+        for entry in &entries.table {
+            black_box((Arc::strong_count(&entry.session), entry.session.is_client()));
+        }
+        let clients = entries.table.iter().filter(|it| it.session.is_client());
+        found.extend(clients.map(|entry| ScannedSession {
+            session: entry.session.clone(),
+            unacknowledged: match &entry.owner {
+                SessionOwner::Detached(detached) if needs_queue => detached.unacknowledged_len(),
+                _ => 0,
+            },
+        }));
     }
 
     /// Returns the number of the shard that contains a client's session.
@@ -336,7 +369,7 @@ impl Shard<'_> {
     pub fn insert_counted(&mut self, entry: DirectoryEntry) {
         debug_assert!(self.entry().is_none(), "a client has one session");
         let hash = |entry: &DirectoryEntry| hash(&entry.session.client_id);
-        if !entry.session.owner().appears_in_client_list() {
+        if !entry.session.is_client() {
             self.directory.unlisted.fetch_add(1, Ordering::Relaxed);
         } else if let Some(sorted) = &mut self.entries.sorted {
             sorted.insert(entry.session.client_id.clone());
@@ -353,7 +386,7 @@ impl Shard<'_> {
             .ok()
             .map(hash_table::OccupiedEntry::remove);
         let (entry, _) = found?;
-        if !entry.session.owner().appears_in_client_list() {
+        if !entry.session.is_client() {
             self.directory.unlisted.fetch_sub(1, Ordering::Relaxed);
         } else if let Some(sorted) = &mut self.entries.sorted {
             sorted.remove(client_id);

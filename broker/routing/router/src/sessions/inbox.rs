@@ -106,7 +106,7 @@ pub(super) struct ColdState {
     /// Whether messages leave the queue although no client is connected: they go to other members of a shared
     /// subscription.
     pub(super) is_draining: bool,
-    /// Recent messages of the current connection.
+    /// Rates and totals of the current connection.
     pub(super) traffic: TrafficMeter,
     /// Account of the tenant, to which the session charges its queue.
     pub(super) account: Option<Arc<TenantAccount>>,
@@ -326,7 +326,7 @@ impl Inbox {
         control
     }
 
-    /// Resets the message and byte rates of a client that has disconnected.
+    /// Resets the rates and totals of a client that has disconnected.
     pub(super) fn clear_traffic(&mut self) {
         if let Some(cold_state) = &mut self.cold_state {
             cold_state.traffic = TrafficMeter::default();

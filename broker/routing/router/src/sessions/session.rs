@@ -9,14 +9,14 @@ use dunlin_session::{Delivery, Message, SessionId};
 use dunlin_time::{Monotonic, WallTime};
 use parking_lot::Mutex;
 
-use super::client_info::{ClientInfo, PackedClientInfo, Revocation};
+use super::client_info::{ClientInfo, ClientView, PackedClientInfo, Revocation};
 use super::inbox::{Inbox, Phase};
 pub use super::reserved_ids::{
     BRIDGE_CLIENT_ID_PREFIX, DEAD_LETTERS_CLIENT_ID_PREFIX, NODE_CLIENT_ID_PREFIX,
     QUEUE_CLIENT_ID_PREFIX, STREAM_CLIENT_ID_PREFIX,
 };
 use super::subscriptions::SessionSubscriptions;
-use super::traffic::{Traffic, TrafficRates};
+use super::traffic::{Traffic, TrafficRates, TrafficTotals};
 use crate::queues::limits::QueueUsage;
 use crate::sessions::control::{ANY_CONNECTION, Control};
 use crate::tenants::Tenants;
@@ -60,8 +60,8 @@ impl QueueOwner {
         }
     }
 
-    /// Returns whether the session appears in the lists and counts of clients.
-    pub fn appears_in_client_list(self) -> bool {
+    /// Returns whether the session's subscriptions appear in the list of subscriptions.
+    pub fn has_listed_subscriptions(self) -> bool {
         matches!(self, QueueOwner::Client | QueueOwner::Bridge)
     }
 
@@ -139,7 +139,8 @@ pub struct Session {
     pub(super) next_expiry: AtomicU64,
     // Locked briefly by any worker. No other lock is taken while it is held.
     pub(super) inbox: Mutex<Inbox>,
-    // Locked when a client connects or disconnects, and to display it. No other lock is taken while it is held.
+    // Locked when a client connects or disconnects, and to display it. Only the cache of shared origins is locked while
+    // it is held.
     pub(super) client_info: Mutex<PackedClientInfo>,
     // Locked by the session's own connection, by the thread that ends the session, to display the subscriptions, and
     // briefly by any thread that needs the session's read permissions.
@@ -228,6 +229,19 @@ impl Session {
     /// Returns the kind of client that the queue belongs to.
     pub(crate) fn owner(&self) -> QueueOwner {
         self.owner
+    }
+
+    /// Returns whether the session belongs to a client, and not to a bridge, node, queue or stream. Only such sessions
+    /// appear in the lists and counts of clients.
+    pub fn is_client(&self) -> bool {
+        self.owner == QueueOwner::Client
+    }
+
+    /// Loads the parts of the session that a scan reads into the processor's cache. The loads for several sessions
+    /// overlap, which they can't once a lock is taken for each.
+    pub(crate) fn prefetch(&self) {
+        let locks = (self.inbox.is_locked(), self.client_info.is_locked());
+        std::hint::black_box((locks, self.client_id.bytes().next()));
     }
 
     /// Sets whether the session survives the end of its connection, as requested in CONNECT.
@@ -326,7 +340,7 @@ impl Session {
         self.inbox.lock().queue.iter().rev().all(condition)
     }
 
-    /// Adds messages to the rates of the connected client. Locks the queue, so call it once for a batch of messages.
+    /// Adds messages to the rates and totals of the connected client. Locks the queue, so call it once for a batch of messages.
     pub fn count_traffic(&self, now: Monotonic, traffic: Traffic) {
         self.inbox.lock().cold_state().traffic.add(now, traffic);
     }
@@ -338,9 +352,25 @@ impl Session {
         cold_state.map_or_else(TrafficRates::default, |state| state.traffic.rates(now))
     }
 
+    /// Returns the totals of the client's connection, or `None` while the client is offline.
+    pub fn traffic_totals(&self) -> Option<TrafficTotals> {
+        let inbox = self.inbox.lock();
+        match &inbox.cold_state {
+            _ if !inbox.is_connected => None,
+            Some(state) => (!state.is_awaiting_client).then_some(state.traffic.totals),
+            None => Some(TrafficTotals::default()),
+        }
+    }
+
     /// Returns information about the session's current or last client.
     pub fn client_info(&self) -> ClientInfo {
         self.client_info.lock().duplicate().into()
+    }
+
+    /// Calls `read` with the session's current or last client, which is cheaper than [`Session::client_info`]. `read`
+    /// must be quick, and must not use the session.
+    pub fn read_client<T>(&self, read: impl FnOnce(ClientView<'_>) -> T) -> T {
+        self.client_info.lock().read(read)
     }
 
     /// Sets the information about the client that has connected.

@@ -1,4 +1,4 @@
-//! Message and byte rates of a client, for display.
+//! Rates and totals of a client's messages and bytes, for display.
 //!
 //! Traffic is counted in periods of five seconds. A rate is the average over the previous period and the elapsed part
 //! of the current one. Readers compute it from the time, so the rates of a silent client fall to zero without a timer.
@@ -25,13 +25,23 @@ pub struct TrafficRates {
     pub sent_bytes: f64,
 }
 
-/// Traffic of the last period in which a client had any, and of the period before it.
+/// [`Traffic`] since the start of a connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TrafficTotals {
+    pub received: u64,
+    pub sent: u64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+}
+
+/// Traffic of the last period in which a client had any, of the period before it, and of its whole connection.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct TrafficMeter {
     /// Number of the period of `current`, counted from the start of the clock.
     period: u64,
     current: Traffic,
     previous: Traffic,
+    pub totals: TrafficTotals,
 }
 
 impl TrafficMeter {
@@ -42,6 +52,10 @@ impl TrafficMeter {
             self.period = period;
         }
         self.current = self.current.plus(traffic);
+        self.totals.received += u64::from(traffic.received);
+        self.totals.sent += u64::from(traffic.sent);
+        self.totals.received_bytes += traffic.received_bytes;
+        self.totals.sent_bytes += traffic.sent_bytes;
     }
 
     pub fn rates(&self, now: Monotonic) -> TrafficRates {
@@ -123,6 +137,7 @@ mod tests {
             // Old traffic doesn't count again when the client sends more.
             meter.add(Monotonic(200_000), BATCH);
             assert_eq!(meter.rates(Monotonic(200_000)).received, 2.0);
+            assert_eq!((meter.totals.received, meter.totals.sent_bytes), (20, 40));
         }
     }
 

@@ -68,7 +68,7 @@ impl SortedSubscriptions {
 
     /// Adds a subscription. The caller holds the lock of the session's subscriptions.
     pub fn insert(&self, session: &Arc<Session>, subscription: &SubscriptionBuf) {
-        if self.is_active.load(Relaxed) && session.owner().appears_in_client_list() {
+        if self.is_active.load(Relaxed) && session.owner().has_listed_subscriptions() {
             let mut shard = self.shard(session).lock();
             // The shard may have been freed in the meantime.
             if self.is_active.load(Relaxed) {

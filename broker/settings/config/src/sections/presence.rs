@@ -15,6 +15,7 @@ section! {
         pub lifetime: Duration = Duration::from_secs(7 * 86_400); 1_000..=31_536_000_000,
         /// Properties of CONNECT and DISCONNECT that events show in `conn_props` and `disconn_props`:
         /// names of User Properties, standard names such as `"Reason-String"`, or `"*"` for all.
+        /// The list of clients shows and filters those of CONNECT, also while `enabled` is off.
         /// Don't include User Properties in which clients send credentials.
         pub properties: Vec<String> = Vec::new(),
         /// Attributes from the client's login that events show in `client_attrs`, or `"*"` for all.

@@ -46,10 +46,19 @@ pub fn run(command: &OperatorCommand) -> Result<()> {
         OperatorCommand::Clients { filter, api } => clients::list(api, filter),
         OperatorCommand::Client { id, api } => clients::details(api, id),
         OperatorCommand::Disconnect {
-            id,
+            id: None,
+            conditions,
+            state,
             session,
             confirmation,
             api,
+        } => clients::disconnect_matching(api, conditions, state, *session, *confirmation),
+        OperatorCommand::Disconnect {
+            id: Some(id),
+            session,
+            confirmation,
+            api,
+            ..
         } => {
             if *session {
                 confirmation.ask(&format!(

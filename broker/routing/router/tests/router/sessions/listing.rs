@@ -54,6 +54,7 @@ async fn pages_follow_changes_of_sessions_and_subscriptions() {
     let broker = Broker::new(Settings::default());
     let (mut ids, mut keys, mut connected) = (BTreeSet::new(), BTreeSet::new(), 0);
     broker.attach("$node.2", true).await.unwrap();
+    broker.attach("$bridge.a", true).await.unwrap();
     let filters = ["a", "a b", "a/b", "a!", "$share/g/a"];
     // The first round builds the indexes, and the second one must update them.
     for round in 0..2 {
@@ -91,6 +92,29 @@ async fn pages_follow_changes_of_sessions_and_subscriptions() {
     }
     keys.retain(|key| key.rsplit_once(' ').unwrap().0 == "a");
     assert_eq!(subscription_keys(&broker, Some("a")), Vec::from_iter(keys));
+}
+
+#[tokio::test]
+async fn a_scan_visits_each_client_once_with_its_queue() {
+    let broker = Broker::new(Settings::default());
+    let mut expected = Vec::new();
+    for n in 0..300 {
+        let id = format!("c{n:03}");
+        let session = broker.attach(&id, true).await.unwrap().session;
+        broker.subscribe(&session, &id);
+        for _ in 0..n % 3 {
+            broker.publish(&broker.dispatch, &id, b"");
+        }
+        expected.push((id, n % 3));
+    }
+    broker.attach("$bridge.a", true).await.unwrap();
+    let mut found = Vec::new();
+    let scan = Listing::of(&broker.router).for_each_loaded(true, |it| {
+        found.push((it.session.client_id.to_string(), it.pending_messages()));
+    });
+    scan.await;
+    found.sort();
+    assert_eq!(found, expected);
 }
 
 #[tokio::test]

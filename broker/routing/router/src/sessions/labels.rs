@@ -1,0 +1,228 @@
+//! Attributes and CONNECT properties by which operators find clients.
+
+use std::sync::{Arc, LazyLock};
+
+use super::shared_values::SharedValues;
+use crate::presence::details::EventDetails;
+
+/// Maximum size of a client's attributes, and of its properties, with 3 more bytes for each. Those that don't fit are
+/// left out.
+pub const MAX_LABEL_BYTES: usize = 1024;
+
+const ATTRIBUTE: char = 'a';
+const PROPERTY: char = 'p';
+/// Character after each name and value.
+const END: char = '\0';
+
+/// Parts of the names of attributes that are left out, in lower case and without separators.
+const SECRET_PARTS: [&str; 11] = [
+    "password",
+    "passwd",
+    "passphrase",
+    "secret",
+    "token",
+    "credential",
+    "authorization",
+    "cookie",
+    "apikey",
+    "accesskey",
+    "privatekey",
+];
+/// Like [`SECRET_PARTS`], but only as the last word of a name, because they are also parts of other words.
+const SECRET_WORDS: [&str; 9] = [
+    "key", "pass", "pwd", "pin", "psk", "jwt", "hash", "salt", "bearer",
+];
+/// Length from which a credential is searched within values. A shorter one would be found in many by chance.
+const MIN_SEARCHED_CREDENTIAL_BYTES: usize = 4;
+
+static SHARED: LazyLock<SharedValues<str>> = LazyLock::new(SharedValues::default);
+
+/// Attributes of a client's login, and selected properties of its CONNECT. Clients with equal labels share them, and
+/// empty labels allocate nothing.
+// Each label is `ATTRIBUTE` or `PROPERTY`, the name, `END`, the value and `END`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Labels(Option<Arc<str>>);
+
+impl Labels {
+    /// Returns empty labels.
+    pub fn none() -> &'static Self {
+        static NONE: Labels = Labels(None);
+        &NONE
+    }
+
+    /// Creates labels from names and values. If a name occurs several times, its first value counts.
+    pub fn new<'t>(
+        attributes: impl IntoIterator<Item = (&'t str, &'t str)>,
+        properties: impl IntoIterator<Item = (&'t str, &'t str)>,
+    ) -> Self {
+        let mut text = String::new();
+        append(&mut text, ATTRIBUTE, attributes);
+        append(&mut text, PROPERTY, properties);
+        Self::decode(&text)
+    }
+
+    /// Returns the labels of a client that has logged in with `credentials`: its password and Authentication Data.
+    /// Leaves out reserved attributes, and those that look like secrets.
+    pub fn of_login(
+        attributes: &[(String, String)],
+        credentials: &[&[u8]],
+        properties: Option<&EventDetails>,
+    ) -> Self {
+        let properties = Vec::from_iter(properties.into_iter().flat_map(EventDetails::properties));
+        let properties = properties.iter().map(|(name, value)| (*name, &**value));
+        Self::new(public(attributes, credentials), properties)
+    }
+
+    /// Returns these properties with the attributes of a re-authentication, filtered as in [`Labels::of_login`].
+    #[must_use]
+    pub fn with_attributes(&self, attributes: &[(String, String)], credentials: &[&[u8]]) -> Self {
+        Self::new(public(attributes, credentials), self.properties())
+    }
+
+    /// Reads the result of [`Labels::encoded`]. A text that is too long has no labels.
+    pub fn decode(text: &str) -> Self {
+        let is_valid = (1..=2 * MAX_LABEL_BYTES).contains(&text.len());
+        Labels(is_valid.then(|| SHARED.share(text, || text.into())))
+    }
+
+    /// Returns the text that is stored with a session. It is empty if there are no labels.
+    pub fn encoded(&self) -> &str {
+        self.0.as_deref().unwrap_or_default()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Returns a number that is equal for labels with the same allocation, and unique among those that exist.
+    pub fn allocation_id(&self) -> usize {
+        self.0.as_ref().map_or(0, |text| text.as_ptr().addr())
+    }
+
+    /// Returns the names and values of the attributes.
+    pub fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
+        pairs(self.encoded(), ATTRIBUTE)
+    }
+
+    /// Returns the names and values of the properties.
+    pub fn properties(&self) -> impl Iterator<Item = (&str, &str)> {
+        pairs(self.encoded(), PROPERTY)
+    }
+
+    /// Returns the value of an attribute.
+    pub fn attribute(&self, name: &str) -> Option<&str> {
+        let found = self.attributes().find(|(known, _)| *known == name);
+        found.map(|(_, value)| value)
+    }
+
+    /// Returns the value of a property.
+    pub fn property(&self, name: &str) -> Option<&str> {
+        let found = self.properties().find(|(known, _)| *known == name);
+        found.map(|(_, value)| value)
+    }
+}
+
+fn pairs(text: &str, kind: char) -> impl Iterator<Item = (&str, &str)> {
+    let mut parts = text.split(END);
+    let all = std::iter::from_fn(move || Some((parts.next()?, parts.next()?)));
+    all.filter_map(move |(name, value)| Some((name.strip_prefix(kind)?, value)))
+}
+
+fn append<'t>(text: &mut String, kind: char, labels: impl IntoIterator<Item = (&'t str, &'t str)>) {
+    let start = text.len();
+    for (name, value) in labels {
+        let fits = text.len() - start + name.len() + value.len() + 3 <= MAX_LABEL_BYTES;
+        if fits
+            && !name.contains(END)
+            && !value.contains(END)
+            && pairs(&text[start..], kind).all(|(known, _)| known != name)
+        {
+            text.push(kind);
+            text.push_str(name);
+            text.push(END);
+            text.push_str(value);
+            text.push(END);
+        }
+    }
+}
+
+/// Returns the attributes that are neither reserved nor likely to be secret.
+fn public<'t>(
+    attributes: &'t [(String, String)],
+    credentials: &[&[u8]],
+) -> impl Iterator<Item = (&'t str, &'t str)> {
+    let attributes = attributes.iter().filter(move |(name, value)| {
+        !name.starts_with('$')
+            && !is_secret_name(name)
+            && !credentials.iter().any(|secret| reveals(value, secret))
+    });
+    attributes.map(|(name, value)| (name.as_str(), value.as_str()))
+}
+
+fn is_secret_name(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    let mut words = name.split(['_', '-', '.', ' ']);
+    let joined = String::from_iter(words.clone());
+    SECRET_PARTS.iter().any(|part| joined.contains(part))
+        || SECRET_WORDS.contains(&words.next_back().unwrap_or_default())
+}
+
+fn reveals(value: &str, credential: &[u8]) -> bool {
+    match str::from_utf8(credential) {
+        Ok("") | Err(_) => false,
+        Ok(short) if short.len() < MIN_SEARCHED_CREDENTIAL_BYTES => value == short,
+        Ok(credential) => value.contains(credential),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn owned(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
+        let pairs = pairs.iter();
+        Vec::from_iter(pairs.map(|(name, value)| ((*name).into(), (*value).into())))
+    }
+
+    #[test]
+    fn labels_have_a_fixed_encoding() {
+        let labels = Labels::new([("site", "n"), ("site", "s"), ("x", "")], [("site", "é")]);
+        assert_eq!(labels.encoded(), "asite\0n\0ax\0\0psite\0é\0");
+        assert_eq!(Labels::decode(labels.encoded()), labels);
+        assert_eq!(labels.attribute("site"), Some("n"));
+        assert_eq!(labels.attribute("x"), Some(""));
+        assert_eq!(labels.property("site"), Some("é"));
+        assert_eq!(labels.property("x"), None);
+        assert!(Labels::new([], []).is_empty());
+    }
+
+    #[test]
+    fn reserved_and_secret_attributes_are_left_out() {
+        let attributes = owned(&[
+            ("$superuser", "true"),
+            ("accessToken", "t"),
+            ("Api-Key", "k"),
+            ("device_key", "k"),
+            ("url", "https://ada:hunter2@example.com"),
+            ("compass", "north"),
+            ("fw", "1.2"),
+        ]);
+        let labels = Labels::of_login(&attributes, &[b"hunter2", b"1", b""], None);
+        let kept = Vec::from_iter(labels.attributes());
+        assert_eq!(kept, [("compass", "north"), ("fw", "1.2")]);
+    }
+
+    #[test]
+    fn a_value_that_does_not_fit_displaces_no_other() {
+        let large = "x".repeat(MAX_LABEL_BYTES);
+        let labels = Labels::new([("large", &*large), ("bad", "\0"), ("fw", "1")], []);
+        assert_eq!(Vec::from_iter(labels.attributes()), [("fw", "1")]);
+    }
+
+    #[test]
+    fn a_reauthentication_keeps_the_properties() {
+        let labels = Labels::new([("role", "old")], [("fw", "1")]);
+        let renewed = labels.with_attributes(&owned(&[("site", "n")]), &[]);
+        assert_eq!(renewed, Labels::new([("site", "n")], [("fw", "1")]));
+    }
+}
