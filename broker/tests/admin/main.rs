@@ -45,7 +45,9 @@ mod topics;
 mod user_changes;
 mod user_import;
 mod user_import_emqx;
+mod user_life_cycle;
 mod users;
+mod users_role;
 mod verdicts;
 
 use std::io::{Read, Write};

@@ -12,6 +12,7 @@ use crate::tenant_admins::{OPERATOR, header, token};
 const OPEN_TO_TENANTS: &str = "
     read    GET    access                     users
     admin   POST   access/users/check         users
+    admin   POST   access/users/delete        users
     admin   POST   access/users/export
     admin   POST   access/users/import        users
     read    GET    acl                        users
@@ -64,6 +65,8 @@ const OPEN_TO_TENANTS: &str = "
     read    GET    users                      users
     admin   POST   users                      users
     admin   DELETE users/{name}               users
+    read    GET    users/{name}               users
+    admin   PATCH  users/{name}               users
     admin   POST   users/{name}               users
 ";
 const CLOSED_TO_TENANTS: &str = "

@@ -143,7 +143,7 @@ fn bodies_that_would_be_huge_as_trees_are_refused_unparsed() {
         ("POST", "publish", "556 JSON values"),
         ("PUT", "queues/jobs", "4096 JSON values"),
         ("POST", "settings", "52428 JSON objects"),
-        ("POST", "access/users/import", "50000 JSON objects"),
+        ("POST", "access/users/import", "50001 JSON objects"),
     ] {
         let (status, text) = daemon.http(method, &format!("/api/v1/{path}"), &objects);
         assert!(status == 413 && text.contains(limit), "{path}: {text}");

@@ -84,11 +84,20 @@ fn a_large_file_is_imported_in_batches_and_exported_in_pages() {
 
     let listed = users(&daemon, "list --limit 26000");
     assert_eq!(listed.matches("managed\n").count(), 26_000);
-    assert!(listed.contains("pump-25999  managed\n26000 of 30000 shown"));
+    let (_, last) = listed.split_once("pump-25999 ").expect("the last user");
+    assert!(last.contains("managed\n26000 of 30000 shown"), "{last}");
     users(&daemon, "export all.csv");
     let exported = read_private(&daemon, "all.csv").replace('"', "");
     let sorted = String::from_iter((0..30_000).map(row)).replace('"', "");
-    assert!(exported.strip_prefix("name,password_hash\n") == Some(sorted.as_str()));
+    assert_eq!(exported.lines().count(), 30_001);
+    for (line, start) in exported.lines().skip(1).zip(sorted.lines()) {
+        assert!(line.starts_with(start), "{line}");
+    }
+
+    daemon.write("more.csv", &format!("name,password_hash\n{rows}gone,\n"));
+    let done = users(&daemon, "delete --file more.csv --yes --if-version 6");
+    assert_eq!(done, "30000 users deleted, 1 unknown (version 8).\n");
+    assert_eq!(get(&daemon, "access")["users"], 0);
 }
 
 #[test]
@@ -151,6 +160,8 @@ fn an_export_restores_the_same_users() {
     for name in names {
         succeed(&first, "POST", "users", &user(name));
     }
+    let profile = json!({ "attributes": { "site": "=ä, \"b\"", "empty": "" }, "expires_at": 4_102_444_800_007_u64 });
+    succeed(&first, "PATCH", "users/-x", &profile);
     users(&first, "export all.csv");
     first.expect_log("password hashes exported");
     let exported = read_private(&first, "all.csv");
@@ -166,6 +177,19 @@ fn an_export_restores_the_same_users() {
         again,
         "0 users created, 6 unchanged. Nothing was changed.\n"
     );
+
+    let third = Daemon::with("");
+    third.write("all.json", &users(&first, "export --json"));
+    users(&third, "import all.json");
+    for other in [&second, &third] {
+        assert_eq!(get(other, "users")["users"], get(&first, "users")["users"]);
+    }
+    users(&second, "set +49 --attribute site=south --expires 1d");
+    expect_errors(&second, "import all.csv", &["add --replace"]);
+    let done = users(&second, "import all.csv --replace");
+    assert!(done.contains("1 given other attributes"), "{done}");
+    let restored = get(&second, "users/%2B49");
+    assert!(restored["attributes"] == json!({}) && restored["expires_at"].is_null());
 }
 
 #[test]
@@ -177,7 +201,7 @@ fn hashes_need_the_role_admin() {
     users(&daemon, "add ada --generate --admin-token 0123456789abcdef");
     let names = users(&daemon, "export --no-hashes --admin-token fedcba9876543210");
     assert_eq!(names, "name\nada\n");
-    for route in ["import", "check", "export"] {
+    for route in ["import", "check", "export", "delete"] {
         let (path, token) = (
             format!("/api/v1/access/users/{route}"),
             "Authorization: Bearer fedcba9876543210\r\n",

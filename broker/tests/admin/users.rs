@@ -357,7 +357,8 @@ fn commands_manage_users_and_rules() {
         report.contains("no anonymous clients, managed users"),
         "{report}"
     );
-    expect("users list", "", true, "ada   managed\nVersion 2");
+    expect("users list", "", true, "\nada  ");
+    expect("users list", "", true, "  managed\nVersion 2");
     expect("acl add read a/# --user ada", "", false, "--yes");
     expect(
         "acl add read a/# --user ada --yes",

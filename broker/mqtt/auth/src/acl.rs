@@ -170,6 +170,19 @@ impl AclFile {
         })
     }
 
+    /// Returns the file's rules for topics that name these clients.
+    pub fn rules_for(&self, clients: &RuleClients) -> Vec<AclRule> {
+        let sets = match clients {
+            RuleClients::All => [Some(self.table.patterns()), self.table.all()],
+            RuleClients::Anonymous => [self.table.own_rules(None), None],
+            RuleClients::User(name) => [self.table.own_rules(Some(name)), None],
+        };
+        let rules = sets.into_iter().flatten().flat_map(RuleSet::iter);
+        rules
+            .map(|rule| AclRule::from_parsed_rule(clients.clone(), rule))
+            .collect()
+    }
+
     /// Returns the lines that can't work on the listeners that use this file. `mount_points` has an entry for each
     /// listener, and `admits_anonymous` says whether any of them accepts clients without a user name.
     pub fn warnings(&self, mount_points: &[&str], admits_anonymous: bool) -> Vec<FileError> {

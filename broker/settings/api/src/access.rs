@@ -1,7 +1,11 @@
 //! Users and access rules.
 
+use std::collections::BTreeMap;
+use std::ops::{Not, RangeInclusive};
+
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::{Deserialize, Serialize};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::operation::{Operation, Role};
@@ -17,18 +21,32 @@ pub const STATUS: Operation<(), Access> = Operation::get(
 pub const USERS: Operation<(), Users> =
     Operation::get("users", "Managed users and the users of password files")
         .open_to_tenants()
-        .parameters(LIST_PARAMETERS);
+        .parameters(&[SEARCH, ATTRIBUTE, USES_OLD_PASSWORD, LIMIT, AFTER, NODE]);
 
-pub const CREATE_USER: Operation<NewUser, UserCreated> =
+pub const SHOW_USER: Operation<(), User> = Operation::get(
+    "users/{name}",
+    "User with its attributes, its dates and the state of its passwords",
+)
+.open_to_tenants();
+
+pub const CREATE_USER: Operation<NewUser, UserAdded> =
     Operation::post("users", "Create a managed user")
         .role(Role::Admin)
         .open_to_tenants()
         .parameters(&[VERSION])
         .audit_request_fields(&["name"]);
 
-pub const SET_PASSWORD: Operation<NewPassword, AccessChanged> = Operation::post(
+pub const SET_PASSWORD: Operation<NewPassword, PasswordChanged> = Operation::post(
     "users/{name}",
-    "Change the password of a managed user, and disconnect the clients that have used the old one",
+    "Change the password of a managed user. Clients with the old one are disconnected when it stops working",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(&[VERSION]);
+
+pub const CHANGE_USER: Operation<UserChanges, AccessChanged> = Operation::patch(
+    "users/{name}",
+    "Change the attributes or the expiry of a managed user, or end its old password",
 )
 .role(Role::Admin)
 .open_to_tenants()
@@ -45,7 +63,7 @@ pub const DELETE_USER: Operation<(), UserDeleted> = Operation::delete(
 pub const RULES: Operation<(), Rules> =
     Operation::get("acl", "Managed rules and the rules of ACL files")
         .open_to_tenants()
-        .parameters(LIST_PARAMETERS);
+        .parameters(&[SEARCH, LIMIT, AFTER, NODE]);
 
 pub const CREATE_RULE: Operation<RuleRecord, RuleCreated> =
     Operation::post("acl", "Create a managed rule")
@@ -73,16 +91,22 @@ pub const CONFIRM: Parameter = Parameter::flag(
     "confirm",
     "Required for the first and the last rule without an ACL file, which change the access to all other topics",
 );
-/// Query parameters for listing users or access rules.
-const LIST_PARAMETERS: &[Parameter] = &[
-    Parameter::text(
-        "search",
-        "Only entries with this text in their user name or topic, ignoring case",
-    ),
-    LIMIT,
-    AFTER,
-    NODE,
-];
+const SEARCH: Parameter = Parameter::text(
+    "search",
+    "Only entries with this text in their user name or topic, ignoring case",
+);
+pub const ATTRIBUTE: Parameter = Parameter::text(
+    "attribute",
+    "Only managed users with this attribute: `NAME`, or `NAME=PATTERN` with `*` and `?`. All must match",
+)
+.repeatable();
+pub const USES_OLD_PASSWORD: Parameter = Parameter::flag(
+    "uses_old_password",
+    "Only managed users whose field `uses_old_password` has this value",
+);
+
+/// Dates that requests may have, in milliseconds since 1970. A lower number is most likely in seconds.
+pub const DATES: RangeInclusive<u64> = 100_000_000_000..=253_402_300_799_999;
 
 // Passwords are read as any value, because the error for a value of the wrong type would quote it. These types have no
 // `Debug`, so that passwords cannot end up in the log.
@@ -102,10 +126,24 @@ pub struct NewUser {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(default, schema_with = "password_hash")]
     pub password_hash: Option<Value>,
+    /// Whether the broker generates the password, instead of `password`. Such a password has a hash that is fast to verify.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub generate: bool,
+    /// Texts by name that describe the user. Access rules and plugins don't see them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub attributes: BTreeMap<String, String>,
+    /// Time from which the user can't log in, in milliseconds since 1970.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "read_date"
+    )]
+    #[schemars(schema_with = "date")]
+    pub expires_at: Option<u64>,
 }
 
 /// New password of a user.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewPassword {
     /// Password in plain text.
@@ -116,6 +154,37 @@ pub struct NewPassword {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(default, schema_with = "password_hash")]
     pub password_hash: Option<Value>,
+    /// Whether the broker generates the password, instead of `password`. Such a password has a hash that is fast to verify.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub generate: bool,
+    /// Time for which the password that is in use keeps working too. Without it, all earlier passwords end at once.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "crate::integer::read"
+    )]
+    #[schemars(range(max = u32::MAX))]
+    pub keep_old_seconds: Option<u32>,
+}
+
+/// Changes of a user. Whatever the request doesn't name stays as it is.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserChanges {
+    /// Attributes to set. Null removes one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub attributes: BTreeMap<String, Option<String>>,
+    /// Time from which the user can't log in, in milliseconds since 1970; null for never.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "read_new_date"
+    )]
+    #[schemars(schema_with = "date")]
+    pub expires_at: Option<Option<u64>>,
+    /// Whether the old password stops working now, which disconnects the clients that have used it.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub end_old_password: bool,
 }
 
 /// Managed access rule.
@@ -163,7 +232,7 @@ responses! {
         /// Warning that deleting the last managed access rule would let clients use all topics; null unless exactly one
         /// rule is left and a listener has no ACL file.
         pub last_rule_effect: Option<String>,
-        /// Role of the token of this request: `read`, `operate` or `admin`.
+        /// Role of the token of this request: `users`, `read`, `operate` or `admin`.
         pub role: String,
     }
 
@@ -195,6 +264,22 @@ responses! {
         pub file: Option<String>,
         /// Password file whose user of the same name takes precedence over this managed one.
         pub overridden_by: Option<String>,
+    } optional {
+        /// Attributes of a managed user.
+        pub attributes: Option<BTreeMap<String, String>>,
+        /// Time of the creation, in milliseconds since 1970. Unknown for users from before release 0.6.0.
+        pub created_at: Option<u64>,
+        /// Time of the last change of the password, the attributes or the expiry, in milliseconds since 1970.
+        pub changed_at: Option<u64>,
+        /// Time from which the user can't log in, in milliseconds since 1970.
+        pub expires_at: Option<u64>,
+        /// Whether a managed user has expired.
+        pub expired: Option<bool>,
+        /// Time until which the old password works too, in milliseconds since 1970.
+        pub old_password_ends_at: Option<u64>,
+        /// Whether a managed user has got a password with `keep_old_seconds`, and has not logged in with it yet. Stays
+        /// true after the old password has ended.
+        pub uses_old_password: Option<bool>,
     }
 
     /// Page of access rules.
@@ -233,7 +318,27 @@ responses! {
         pub missing: Vec<String>,
     }
 
-    /// Result of creating a user.
+    /// Result of changing a password.
+    pub struct PasswordChanged {
+        #[serde(flatten)]
+        pub change: AccessChanged,
+    } optional {
+        /// Generated password. The broker keeps only its hash.
+        pub password: Option<String>,
+        /// Time until which the old password works too, in milliseconds since 1970.
+        pub old_password_ends_at: Option<u64>,
+    }
+
+    /// Result of creating one user.
+    pub struct UserAdded {
+        #[serde(flatten)]
+        pub outcome: UserCreated,
+    } optional {
+        /// Generated password. The broker keeps only its hash.
+        pub password: Option<String>,
+    }
+
+    /// Result of creating users.
     pub struct UserCreated {
         #[serde(flatten)]
         pub change: AccessChanged,
@@ -268,10 +373,66 @@ responses! {
     }
 }
 
+/// Reads one of the [`DATES`], or null. JSON Schema counts `2e12` as an integer, but serde doesn't.
+pub(crate) fn read_date<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    match Option::<f64>::deserialize(from)? {
+        None => Ok(None),
+        Some(date) if date.fract() == 0.0 && DATES.contains(&(date as u64)) => {
+            Ok(Some(date as u64))
+        }
+        Some(_) => Err(D::Error::custom(
+            "a time must be whole milliseconds since 1970, from 1973 to 9999",
+        )),
+    }
+}
+
+/// Like [`read_date`], for a field in which null differs from a missing value.
+pub(crate) fn read_new_date<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<Option<u64>>, D::Error> {
+    read_date(from).map(Some)
+}
+
+pub(crate) fn date(_: &mut SchemaGenerator) -> Schema {
+    let minimum = *DATES.start();
+    let maximum = *DATES.end();
+    json_schema!({ "type": ["integer", "null"], "minimum": minimum, "maximum": maximum })
+}
+
 fn password(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "minLength": 1, "maxLength": 1024, "writeOnly": true })
 }
 
 fn password_hash(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "maxLength": 512, "writeOnly": true })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_expiry_is_missing_null_or_in_milliseconds() {
+        let read = |body: Value| {
+            UserChanges::deserialize(body)
+                .map(|user| user.expires_at)
+                .ok()
+        };
+        assert_eq!(read(json!({})), Some(None));
+        assert_eq!(read(json!({ "expires_at": null })), Some(Some(None)));
+        for date in [json!(2_000_000_000_000_u64), json!(2e12)] {
+            let expected = Some(Some(Some(2_000_000_000_000)));
+            assert_eq!(read(json!({ "expires_at": date })), expected);
+        }
+        for date in [
+            json!(2_000_000_000),
+            json!(-2e12),
+            json!(2e12 + 0.5),
+            json!(2e15),
+        ] {
+            assert_eq!(read(json!({ "expires_at": date })), None, "{date}");
+        }
+    }
 }

@@ -11,14 +11,17 @@ const SCOPES: [(&str, &[Contract]); 3] = [
         &[
             access::STATUS.contract,
             access::USERS.contract,
+            access::SHOW_USER.contract,
             access::CREATE_USER.contract,
             access::SET_PASSWORD.contract,
+            access::CHANGE_USER.contract,
             access::DELETE_USER.contract,
             access::RULES.contract,
             access::CREATE_RULE.contract,
             access::DELETE_RULE.contract,
             user_transfer::CHECK.contract,
             user_transfer::IMPORT.contract,
+            user_transfer::DELETE.contract,
         ],
     ),
     (

@@ -1,11 +1,11 @@
-//! Import and export of managed users.
+//! Import, export and deletion of many managed users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::access::{User, UserCreated, VERSION};
+use crate::access::{AccessChanged, User, UserCreated, VERSION, date, read_date, read_new_date};
 use crate::operation::{Audit, Operation, Role};
 use crate::parameter::{AFTER, Parameter, ParameterType};
 
@@ -28,16 +28,24 @@ pub const CHECK: Operation<UserRecords, ImportPlan> = Operation::post(
 
 pub const EXPORT: Operation<(), ExportedUsers> = Operation::post(
     "access/users/export",
-    "All managed users with their password hashes",
+    "All managed users with their password hashes, attributes and dates",
 )
 .role(Role::Admin)
 .open_to_tenants()
 .parameters(&[LIMIT, AFTER])
 .audit(Audit::Export);
 
+pub const DELETE: Operation<UserNames, UsersDeleted> = Operation::post(
+    "access/users/delete",
+    "Delete many managed users in one change, with their connections, sessions and managed rules",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(&[VERSION, DRY_RUN]);
+
 /// Maximum number of managed users. Each takes two of the 4,194,304 entries that the metadata log allows.
 pub const MAX_USERS: usize = 2_000_000;
-/// Number of users that one request may import. They are one change, which blocks all others meanwhile.
+/// Number of users that one request may import or delete. They are one change, which blocks all others meanwhile.
 pub const MAX_USERS_PER_IMPORT: usize = 25_000;
 pub const LIMIT: Parameter = Parameter::new(
     "limit",
@@ -46,8 +54,10 @@ pub const LIMIT: Parameter = Parameter::new(
 );
 pub const REPLACE: Parameter = Parameter::flag(
     "replace",
-    "Change the passwords of existing users, instead of failing with 409",
+    "Change the passwords, attributes and expiries of existing users, instead of failing with 409",
 );
+pub const DRY_RUN: Parameter =
+    Parameter::flag("dry_run", "Only count the users, and change nothing");
 pub const TOTAL: Parameter = Parameter::new(
     "total",
     ParameterType::Count(MAX_USERS as u64),
@@ -62,6 +72,23 @@ pub const TOTAL: Parameter = Parameter::new(
 pub struct UserRecords {
     /// Users, each with a different name.
     pub users: Vec<UserRecord>,
+    /// Time for which the passwords that the import replaces keep working too.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "crate::integer::read"
+    )]
+    #[schemars(range(max = u32::MAX))]
+    pub keep_old_seconds: Option<u32>,
+}
+
+/// Users to delete.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserNames {
+    /// User names. Unknown ones are no error, so the request can be repeated.
+    #[schemars(length(max = MAX_USERS_PER_IMPORT))]
+    pub names: Vec<String>,
 }
 
 /// Exported users, or a page of them.
@@ -75,16 +102,47 @@ pub struct ExportedUsers {
 }
 
 /// Managed user with its password hash.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(inline)]
 pub struct UserRecord {
     /// User name.
     #[schemars(length(min = 1, max = 256))]
     pub name: String,
-    /// Hash as in a password file.
+    /// Hash as in a password file. Exports always have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 512))]
-    pub password_hash: String,
+    pub password_hash: Option<String>,
+    /// Whether an import generates a password, instead of `password_hash`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub generate: bool,
+    /// All attributes of the user. Without this field, an existing user keeps its attributes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attributes: Option<BTreeMap<String, String>>,
+    /// Time from which the user can't log in, in milliseconds since 1970; null for never. Without this field, an
+    /// existing user keeps its expiry.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "read_new_date"
+    )]
+    #[schemars(schema_with = "date")]
+    pub expires_at: Option<Option<u64>>,
+    /// Time of the creation, in milliseconds since 1970. An import uses it only for a new user.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "read_date"
+    )]
+    #[schemars(schema_with = "date")]
+    pub created_at: Option<u64>,
+    /// Time of the last change, in milliseconds since 1970. An import uses it only for a new user.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "read_date"
+    )]
+    #[schemars(schema_with = "date")]
+    pub changed_at: Option<u64>,
     /// Whether an import gives the user rules for all topics. Exports omit it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_superuser: bool,
@@ -97,9 +155,11 @@ responses! {
         pub created: usize,
         /// Number of existing users that get another hash.
         pub replaced: usize,
-        /// Number of existing users that have the same hash.
+        /// Number of existing users that stay as they are.
         pub unchanged: usize,
     } optional {
+        /// Number of existing users that keep their hash, but get other attributes or another expiry.
+        pub updated: Option<usize>,
         /// Number of new rules for superusers.
         pub rules: Option<usize>,
     }
@@ -108,8 +168,8 @@ responses! {
     pub struct ImportPlan {
         #[serde(flatten)]
         pub counts: ImportCounts,
-        /// Names of the existing managed users whose hash differs from the imported one. They make the import fail
-        /// unless `replace` is set.
+        /// Names of the existing managed users that the import would change. They make it fail unless
+        /// `replace` is set.
         pub existing: Vec<String>,
         /// Users of password files with the name of a new user. The import fails because of them.
         pub in_files: Vec<User>,
@@ -132,5 +192,24 @@ responses! {
         pub counts: ImportCounts,
         #[serde(flatten)]
         pub outcome: UserCreated,
+    } optional {
+        /// Generated passwords by user name. The broker keeps only their hashes.
+        pub passwords: Option<BTreeMap<String, String>>,
+    }
+
+    /// Result or preview of deleting users.
+    pub struct UsersDeleted {
+        #[serde(flatten)]
+        pub change: AccessChanged,
+        /// Number of deleted users.
+        pub deleted: usize,
+        /// Names that no managed user has.
+        pub unknown: Vec<String>,
+        /// IDs of the managed rules that were deleted with the users.
+        pub deleted_rules: Vec<u32>,
+    } optional {
+        /// Warnings about ACL files that still have rules for the names, or about a `deny` rule that was added because
+        /// the rules of the users were the last ones.
+        pub warnings: Option<Vec<String>>,
     }
 }

@@ -44,6 +44,9 @@ pub struct ProfileChange {
     /// Whether the attributes that `attributes` doesn't name are removed too.
     pub replaces_attributes: bool,
     pub expiry: Expiry,
+    /// Dates that an imported user has had elsewhere. Only a new user takes them.
+    pub created_at: Option<u64>,
+    pub changed_at: Option<u64>,
 }
 
 /// Part of a [`ProfileChange`].

@@ -56,14 +56,16 @@ impl<'a> UserChanges<'a> {
         let name = change.name;
         let current = base.password_hash(name);
         // A user that was deleted from `access.json` by hand may have left its other entries behind.
+        let imported = change.profile.filter(|_| current.is_none());
         let before = match current {
             Some(_) => base.profile(name),
             None => Profile {
-                created_at: Some(now_ms),
+                created_at: imported.and_then(|new| new.created_at).or(Some(now_ms)),
                 ..Profile::default()
             },
         };
-        let profile = changed_profile(before, change.profile, now_ms)?;
+        let changed_at = imported.and_then(|new| new.changed_at).unwrap_or(now_ms);
+        let profile = changed_profile(before, change.profile, changed_at)?;
         self.profiles.push((name, profile));
 
         if change.ends_overlap {

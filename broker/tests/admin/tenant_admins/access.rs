@@ -48,7 +48,7 @@ fn a_tenant_manages_only_its_users() {
     ] {
         ACME.expect(&broker, 403, "POST users", &user(name));
         ACME.expect(&broker, 403, "POST acl", &rule(name, "read", "t"));
-        for method in ["POST", "DELETE"] {
+        for method in ["POST", "GET", "DELETE"] {
             ACME.expect(
                 &broker,
                 403,
@@ -56,6 +56,9 @@ fn a_tenant_manages_only_its_users() {
                 &json!({ "password": "x" }),
             );
         }
+        ACME.expect(&broker, 403, &format!("PATCH users/{name}"), &json!({}));
+        let names = json!({ "names": ["ada@acme", name] });
+        ACME.expect(&broker, 403, "POST access/users/delete", &names);
         for request in [IMPORT, "POST access/users/check"] {
             ACME.expect(&broker, 403, request, &json!({ "users": [user(name)] }));
         }
@@ -64,7 +67,12 @@ fn a_tenant_manages_only_its_users() {
     assert_eq!(ACME.get(&broker, "access")["users"], 2);
     assert_eq!(ACME.get(&broker, "acl")["total"], 0);
     let exported = ACME.expect(&broker, 200, "POST access/users/export", &Value::Null);
-    assert_eq!(exported["users"], json!([user("ada@acme"), user("legacy")]));
+    let exported = exported["users"].as_array().expect("a list").iter();
+    let exported = exported.map(|user| json!([user["name"], user["password_hash"]]));
+    assert_eq!(
+        Vec::from_iter(exported),
+        [json!(["ada@acme", HASH]), json!(["legacy", HASH])]
+    );
     for name in ["private", "ada@acme2", "ada@acme"] {
         expect_refusal(&broker, name);
     }

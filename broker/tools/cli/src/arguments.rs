@@ -36,7 +36,8 @@ use dunlin_load::scenario::Scenario;
 
 pub use self::access::{
     AclCommand, ChangeOptions, EmqxHashOptions, GenerateOptions, ListOptions, PasswordOptions,
-    UserExportOptions, UserImportOptions, UsersCommand,
+    ProfileOptions, UserDeleteOptions, UserExportOptions, UserFilter, UserImportOptions,
+    UserSetOptions, UsersCommand,
 };
 pub use self::api::ApiOptions;
 pub use self::audit::AuditOptions;

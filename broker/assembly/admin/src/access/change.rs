@@ -2,15 +2,19 @@
 //! the audit log.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use dunlin_api::ErrorCode;
 use dunlin_api::access::{Access, AccessChanged, RuleRecord, STATUS, VERSION};
 use dunlin_audit::notes;
 use dunlin_catalog::edit::{Edit, EditError};
+use dunlin_catalog::profiles::{Expiry, ProfileChange};
 use dunlin_catalog::rules::describe_rule;
 use dunlin_catalog::{Catalog, CommitError};
 use dunlin_managed::catalog::leftovers;
 use dunlin_queues::FeedId;
+use dunlin_text::durations::format_millis;
+use dunlin_text::timestamps::format_utc;
 use serde_json::{Value, json};
 
 use crate::call::Call;
@@ -68,7 +72,13 @@ pub async fn commit(
     edit: &Edit,
     check: impl Fn(&Catalog) -> Result<(), Reply>,
 ) -> Result<(Catalog, AccessChanged), Reply> {
-    let checked = |base: &Catalog| prepare(base, edit).and_then(|next| check(base).map(|()| next));
+    let checked = |base: &Catalog| -> Result<Catalog, Reply> {
+        // The token may have been revoked while the change waited for its turn.
+        call.admin.tokens.check(&call.caller)?;
+        let next = prepare(base, edit)?;
+        check(base)?;
+        Ok(next)
+    };
     let store = &call.admin.catalog;
     let (base, outcome) = store.change(requested_version(call), checked).await?;
     let version = base.version + 1;
@@ -114,7 +124,9 @@ pub fn audit(call: &Call, base: &Catalog, edit: &Edit, is_confirmed: bool) {
     let (change, user, rule) = match edit {
         Edit::CreateUser { name, .. } => ("create user", Some(name), None),
         Edit::SetPassword { name, .. } => ("set password", Some(name), None),
+        Edit::ChangeUser { name, .. } => ("change user", Some(name), None),
         Edit::DeleteUser { name, .. } => ("delete user", Some(name), None),
+        Edit::DeleteUsers { .. } => ("delete users", None, None),
         Edit::DeleteTenant { .. } => ("delete tenant", None, None),
         Edit::ImportUsers { .. } => ("import users", None, None),
         Edit::CreateRule(rule) => ("create rule", None, Some((base.last_rule_id() + 1, rule))),
@@ -140,6 +152,10 @@ pub fn audit(call: &Call, base: &Catalog, edit: &Edit, is_confirmed: bool) {
         (None, Some((id, rule))) => format!("{change} {id}: {}", describe_rule(rule)),
         (None, None) => change.to_owned(),
     });
+    let details = details_of(edit);
+    if let Some(details) = &details {
+        notes::add(details.clone());
+    }
     let (id, rule) = rule.unzip();
     tracing::info!(
         target: "audit",
@@ -151,12 +167,21 @@ pub fn audit(call: &Call, base: &Catalog, edit: &Edit, is_confirmed: bool) {
         clients = rule.map(|rule| &rule.clients),
         access = rule.map(|rule| &rule.access),
         topic = rule.map(|rule| &rule.topic),
+        details,
         version = base.version + 1,
         confirmed = is_confirmed,
         "users and rules changed"
     );
     match edit {
         Edit::DeleteUser { rules, .. } => leftovers::log_removed_rules(base, rules),
+        Edit::DeleteUsers { names, rules } => {
+            let deleted = Vec::from_iter(names.iter().filter(|name| base.has_user(name)));
+            note_users("delete user", &deleted);
+            for users in deleted.chunks(USER_NAMES_PER_AUDIT_ENTRY) {
+                tracing::info!(target: "audit", version = base.version + 1, ?users, "users deleted");
+            }
+            leftovers::log_removed_rules(base, rules);
+        }
         Edit::DeleteTenant { name, users, rules } => {
             let version = base.version + 1;
             note_users("delete user", &Vec::from_iter(users));
@@ -166,23 +191,77 @@ pub fn audit(call: &Call, base: &Catalog, edit: &Edit, is_confirmed: bool) {
             leftovers::log_removed_rules(base, rules);
         }
         Edit::ImportUsers {
-            users, superusers, ..
+            users,
+            profiles,
+            superusers,
+            ..
         } => {
-            audit_imported(base, users);
+            audit_imported(base, users, profiles);
             audit_superusers(base, &superusers.missing_rules(base));
         }
         _ => {}
     }
 }
 
+/// Describes what a change does to attributes, expiries and old passwords. Leaves out the values of attributes.
+fn details_of(edit: &Edit) -> Option<String> {
+    let parts = match edit {
+        Edit::CreateUser { profile, .. } => describe_profile(profile),
+        Edit::ChangeUser {
+            profile,
+            ends_overlap,
+            ..
+        } => {
+            let mut parts = describe_profile(profile);
+            parts.extend(ends_overlap.then(|| "end the old password".to_owned()));
+            parts
+        }
+        Edit::SetPassword { keep_old, .. } | Edit::ImportUsers { keep_old, .. } => {
+            Vec::from_iter(keep_old.map(describe_overlap))
+        }
+        _ => Vec::new(),
+    };
+    (!parts.is_empty()).then(|| parts.join(", "))
+}
+
+fn describe_profile(profile: &ProfileChange) -> Vec<String> {
+    let attributes = profile.attributes.iter().map(|(name, value)| match value {
+        Some(_) => format!("set attribute {name}"),
+        None => format!("remove attribute {name}"),
+    });
+    let expiry = match profile.expiry {
+        Expiry::Unchanged => None,
+        Expiry::Never => Some("never expires".to_owned()),
+        Expiry::At(date) => Some(format!("expires at {} UTC", format_utc(date))),
+    };
+    attributes.chain(expiry).collect()
+}
+
+fn describe_overlap(time: Duration) -> String {
+    let time = format_millis(time.as_secs().saturating_mul(1_000));
+    format!("keep the old password for {time}")
+}
+
 /// Writes the names of the users that an import creates or changes to the audit log.
-fn audit_imported(base: &Catalog, users: &BTreeMap<String, String>) {
+fn audit_imported(
+    base: &Catalog,
+    users: &BTreeMap<String, String>,
+    profiles: &BTreeMap<String, ProfileChange>,
+) {
     let changed = users
         .keys()
         .filter(|name| base.password_hash(name) != Some(&users[*name]));
     let (replaced, created): (Vec<_>, Vec<_>) = changed.partition(|name| base.has_user(name));
+    let updated = profiles
+        .iter()
+        .filter(|(name, profile)| base.has_user(name) && !profile.keeps(&base.profile(name)));
+    let updated = Vec::from_iter(updated.map(|(name, _)| name));
     let version = base.version + 1;
-    for (change, names) in [("create user", created), ("set password", replaced)] {
+    for (change, names) in [
+        ("create user", created),
+        ("set password", replaced),
+        ("change user", updated),
+    ] {
         note_users(change, &names);
         for users in names.chunks(USER_NAMES_PER_AUDIT_ENTRY) {
             tracing::info!(target: "audit", change, version, ?users, "users imported");

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dunlin_api::access::DATES;
 use dunlin_api::parameter::AFTER;
 use dunlin_api::user_transfer::{ExportedUsers, LIMIT, UserRecord};
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
+use dunlin_catalog::profiles::ScannedUser;
 use dunlin_os::blocking::in_background;
 use tokio::sync::mpsc;
 
@@ -61,7 +63,8 @@ async fn send_all(source: Arc<Source>, mut page: ExportedUsers, output: mpsc::Se
         let mut piece = Vec::<u8>::new();
         for user in &page.users {
             piece.extend_from_slice(separator.as_bytes());
-            serde_json::to_writer(&mut piece, user).expect("a struct of strings is valid JSON");
+            serde_json::to_writer(&mut piece, user)
+                .expect("a struct of strings and numbers is valid JSON");
             separator = ",";
         }
         if page.next.is_none() {
@@ -78,17 +81,27 @@ async fn send_all(source: Arc<Source>, mut page: ExportedUsers, output: mpsc::Se
 /// Reads a page on another thread, because the users of a tenant can be far apart.
 async fn read_page(source: Arc<Source>, after: String, limit: usize) -> ExportedUsers {
     let read = move || {
-        let later = source.catalog.users_from(&after);
-        let mut later = later.filter(|(name, _)| *name != after && source.own.contains(name));
-        let users = later.by_ref().take(limit).map(|(name, hash)| UserRecord {
-            name: name.into(),
-            password_hash: hash.into(),
-            is_superuser: false,
-        });
-        let users = Vec::from_iter(users);
+        let later = source.catalog.scan_users(&after);
+        let mut later = later.filter(|user| user.name != after && source.own.contains(user.name));
+        let users = Vec::from_iter(later.by_ref().take(limit).map(record));
         let last = later.next().and(users.last());
         let next = last.map(|user| user.name.clone());
         ExportedUsers { users, next }
     };
     in_background(read).await
+}
+
+fn record(user: ScannedUser<'_>) -> UserRecord {
+    let profile = user.profile();
+    // A clock that was not set gives dates that an import would refuse.
+    let importable = |date: u64| date.clamp(*DATES.start(), *DATES.end());
+    UserRecord {
+        name: user.name.into(),
+        password_hash: Some(user.hash.into()),
+        attributes: (!profile.attributes.is_empty()).then(|| profile.attributes.to_map()),
+        expires_at: profile.expires_at.map(importable).map(Some),
+        created_at: profile.created_at.map(importable),
+        changed_at: profile.changed_at.map(importable),
+        ..UserRecord::default()
+    }
 }

@@ -13,7 +13,7 @@ use dunlin_listeners::listeners_with_acl_file;
 use super::change;
 use super::listing::Listing;
 use super::status::Scope;
-use super::tenant_checks;
+use super::{tenant_checks, token_checks};
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::tenant_scope::{self, OwnUsers};
@@ -31,7 +31,7 @@ fn list(listing: &Listing) -> Rules {
         rules.map(move |(line, rule)| (Some(path.as_str()), line, rule_record(rule)))
     });
     let mut managed = listing.catalog.rules();
-    managed.retain(|_, rule| tenant_checks::owns_rule(&listing.caller, &listing.own_users, rule));
+    managed.retain(|_, rule| token_checks::shows_rule(&listing.caller, &listing.own_users, rule));
     let managed = managed.into_iter().map(|(id, rule)| (None, id, rule));
     let found = managed.chain(configured).filter(|(_, _, rule)| {
         listing.matches(&rule.topic) || rule.user.as_ref().is_some_and(|it| listing.matches(it))
@@ -61,6 +61,7 @@ pub async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
     let scope = Scope::for_caller(call);
     change::catalog_to_change(call, scope.reason_rules_cannot_be_created()).await?;
     let check = |base: &Catalog| {
+        token_checks::check_rule(call, base, &rule)?;
         tenant_checks::check_new_rule(call, base, &rule)?;
         require_confirmation(call, scope.effect_of_creating_first_rule(base))
     };
@@ -134,24 +135,37 @@ pub async fn delete(call: &Call) -> Answer<AccessChanged> {
     let base = change::catalog_to_change(call, scope.reason_access_is_read_only()).await?;
     let id: u32 = call.number("rule").unwrap_or_default();
     // Rules never change, and their IDs are not reused, so this check stays true until the commit.
-    let is_own = |rule| tenant_checks::owns_rule(&call.caller, &OwnUsers::of(call), &rule);
-    if call.caller.tenant.is_some() && !base.rule(id).is_some_and(is_own) {
+    let is_visible = |rule| token_checks::shows_rule(&call.caller, &OwnUsers::of(call), &rule);
+    let owner = match &call.caller.tenant {
+        Some(_) => Some("the tenant"),
+        None => token_checks::is_limited(&call.caller).then_some("this token"),
+    };
+    if let Some(owner) = owner
+        && !base.rule(id).is_some_and(is_visible)
+    {
         return Err(reply::not_found(&format!(
-            "no managed rule of the tenant has the ID {id}"
+            "no managed rule of {owner} has the ID {id}"
         )));
     }
     let edit = Edit::DeleteRule(id);
-    let check =
-        |base: &Catalog| require_confirmation(call, scope.effect_of_deleting_last_rule(base));
+    let check = |base: &Catalog| {
+        if let Some(rule) = base.rule(id) {
+            token_checks::check_rule(call, base, &rule)?;
+        }
+        require_confirmation(call, scope.effect_of_deleting_last_rule(base))
+    };
     Ok(change::commit(call, &edit, check).await?.1)
 }
 
 fn require_confirmation(call: &Call, effect: Option<String>) -> Answer<()> {
-    if let Some(tenant) = &call.caller.tenant
-        && effect.is_some()
-    {
+    if effect.is_some() {
         let what = "only the broker's operator can create the first rule or delete the last one, which affects all clients";
-        return Err(tenant_scope::refusal(tenant, what));
+        if let Some(tenant) = &call.caller.tenant {
+            return Err(tenant_scope::refusal(tenant, what));
+        }
+        if token_checks::is_limited(&call.caller) {
+            return Err(token_checks::refusal(what));
+        }
     }
     match effect.filter(|_| call.flag(CONFIRM.name) != Some(true)) {
         Some(effect) => {

@@ -8,7 +8,7 @@ use dunlin_auth::{AccessPolicy, AllowAnonymous};
 use dunlin_catalog::Catalog;
 use dunlin_managed::catalog::leftovers;
 
-use super::tenant_checks;
+use super::token_checks;
 use super::user_limits::count_own_users;
 use crate::call::Call;
 use crate::context::Admin;
@@ -29,9 +29,9 @@ pub async fn status(call: &Call) -> Answer<Access> {
     }
     let catalog = admin.catalog.current();
     let scope = Scope::for_caller(call);
-    if scope.is_for_tenant {
+    if scope.is_limited {
         let users = count_own_users(call, &catalog).await;
-        return Ok(tenant_status(call, &scope, &catalog, users));
+        return Ok(limited_status(call, &scope, &catalog, users));
     }
     Ok(Access {
         version: catalog.version,
@@ -48,12 +48,12 @@ pub async fn status(call: &Call) -> Answer<Access> {
     })
 }
 
-fn tenant_status(call: &Call, scope: &Scope, catalog: &Catalog, users: usize) -> Access {
+fn limited_status(call: &Call, scope: &Scope, catalog: &Catalog, users: usize) -> Access {
     let own = OwnUsers::of(call);
     let rules = catalog
         .rules()
         .into_values()
-        .filter(|rule| tenant_checks::owns_rule(&call.caller, &own, rule));
+        .filter(|rule| token_checks::shows_rule(&call.caller, &own, rule));
     let first_rule = scope
         .effect_of_creating_first_rule(catalog)
         .map(|_| FIRST_RULE);
@@ -77,7 +77,8 @@ pub struct Scope {
     pub policies: Vec<(String, Arc<AccessPolicy>)>,
     is_writable: bool,
     has_open_metrics: bool,
-    is_for_tenant: bool,
+    /// Whether the caller is limited to a tenant, or has the role `users`.
+    is_limited: bool,
 }
 
 impl Scope {
@@ -86,21 +87,21 @@ impl Scope {
             policies: admin.listeners.borrow().policies(),
             is_writable: admin.catalog.is_writable(),
             has_open_metrics: admin.tokens.has_open_metrics(),
-            is_for_tenant: false,
+            is_limited: false,
         }
     }
 
-    /// Returns the scope with the restrictions of the caller's tenant.
+    /// Returns the scope with the restrictions of the caller's tenant or role.
     pub fn for_caller(call: &Call) -> Self {
         Scope {
-            is_for_tenant: call.caller.tenant.is_some(),
+            is_limited: call.caller.tenant.is_some() || token_checks::is_limited(&call.caller),
             ..Scope::of(&call.admin)
         }
     }
 
-    /// Returns the name of a password file or ACL file for responses. A tenant's caller sees no paths.
+    /// Returns the name of a password file or ACL file for responses. A limited caller sees no paths.
     pub fn file_label(&self, path: String) -> String {
-        if self.is_for_tenant {
+        if self.is_limited {
             "a file of the broker's operator".into()
         } else {
             path
@@ -120,7 +121,7 @@ impl Scope {
 
     /// Returns why users cannot be created.
     pub fn reason_users_cannot_be_created(&self) -> Option<&'static str> {
-        if self.is_for_tenant && !self.effects_of_creating_first_user().is_empty() {
+        if self.is_limited && !self.effects_of_creating_first_user().is_empty() {
             return self.reason_access_is_read_only().or(Some(FIRST_USER));
         }
         let is_unused = self.listeners(AccessPolicy::uses_managed_users).is_empty();

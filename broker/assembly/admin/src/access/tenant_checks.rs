@@ -5,6 +5,7 @@ use dunlin_auth::PasswordHash;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::MAX_RULES;
 use dunlin_catalog::rules::rule_record;
+use dunlin_config::AdminRole;
 use dunlin_topic::{TopicFilter, tenant};
 
 use crate::call::Call;
@@ -14,9 +15,10 @@ use crate::tenant_scope::{self, OwnUsers, shares};
 
 /// Refuses a valid hash that would delay the logins of others, because all logins share a few threads.
 pub fn check_hash_cost(caller: &Caller, hash: &str) -> Result<(), String> {
-    if caller.tenant.is_some() && PasswordHash::parse(hash).is_ok_and(|hash| hash.is_expensive()) {
+    let is_limited = caller.tenant.is_some() || caller.role == AdminRole::Users;
+    if is_limited && PasswordHash::parse(hash).is_ok_and(|hash| hash.is_expensive()) {
         return Err(
-            "is too expensive to verify for the user of a tenant: set a new password".into(),
+            "is too expensive to verify for the user of a tenant or of the role users: set a new password".into(),
         );
     }
     Ok(())
@@ -88,7 +90,7 @@ pub fn check_new_rule(call: &Call, base: &Catalog, rule: &RuleRecord) -> Answer<
 }
 
 /// Returns whether a rule for a user allows something that `other` denies to all clients. The user's rule would win.
-fn overrides(rule: &RuleRecord, other: &RuleRecord) -> bool {
+pub fn overrides(rule: &RuleRecord, other: &RuleRecord) -> bool {
     let is_opposite = matches!(
         (rule.access.as_str(), other.access.as_str()),
         ("read" | "readwrite", "deny" | "deny-read")
@@ -97,15 +99,20 @@ fn overrides(rule: &RuleRecord, other: &RuleRecord) -> bool {
     if other.clients != "all" || !is_opposite {
         return false;
     }
-    let levels = other
-        .topic
-        .split('/')
-        .map(|level| if level.contains('%') { "+" } else { level });
-    let denied = Vec::from_iter(levels).join("/");
+    let denied = without_placeholders(&other.topic);
     match [&rule.topic, &denied].map(|topic| TopicFilter::new_bounded(topic, usize::MAX)) {
         [Ok(allowed), Ok(denied)] => allowed.overlaps(denied),
         _ => true,
     }
+}
+
+/// Returns a filter that matches the topics of a pattern for any user name and client ID.
+pub fn without_placeholders(pattern: &str) -> String {
+    let levels = pattern.split('/').map(|level| {
+        let has_placeholder = level.contains("%u") || level.contains("%c");
+        if has_placeholder { "+" } else { level }
+    });
+    Vec::from_iter(levels).join("/")
 }
 
 /// Returns whether a rule decides who may consume a queue or stream that doesn't have the name of the caller's tenant.

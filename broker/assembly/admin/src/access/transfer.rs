@@ -1,71 +1,84 @@
-//! `access/users`: imports managed users with their password hashes.
+//! `access/users`: imports managed users with their password hashes, attributes and dates.
 //!
-//! The routes are not below `users`, where each path is the name of a user. They take no passwords, because hashing
-//! thousands of them would take CPU time from clients for minutes.
+//! The routes are not below `users`, where each path is the name of a user. They take no chosen passwords, because
+//! hashing thousands of them would take CPU time from clients for minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use dunlin_api::access::{User, UserCreated};
 use dunlin_api::user_transfer::{
     ImportCounts, ImportPlan, REPLACE, TOTAL, UserRecords, UsersImported,
 };
 use dunlin_catalog::Catalog;
-use dunlin_catalog::edit::{Edit, MAX_USERS_PER_IMPORT, check_hash, check_user_name};
+use dunlin_catalog::edit::{Edit, MAX_USERS_PER_IMPORT, check_user_name};
+use dunlin_catalog::profiles::{Expiry, MAX_ATTRIBUTES, ProfileChange};
 use dunlin_catalog::superusers::Superusers;
 use dunlin_managed::catalog::leftovers;
 use dunlin_topic::tenant;
+use tokio::task::yield_now;
 
-use super::change;
 use super::status::Scope;
-use super::tenant_checks;
 use super::user_limits::{UserLimits, stored_bytes};
 use super::users::{password_file_overriding_user, unknown_tenants};
+use super::{change, passwords, profiles, token_checks};
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::http::request_body::BodyLimits;
 use crate::tenant_scope::{self, OwnUsers};
 
-/// Limits of an import request. Its bytes fit the maximum number of users with the longest names and hashes. Larger
-/// imports take several requests.
+/// Limits of an import request. Its bytes fit the maximum number of users with the longest names and hashes, and 400
+/// bytes of attributes each. Larger imports take several requests.
 pub const BODY_LIMITS: BodyLimits = BodyLimits {
     bytes: 32 << 20,
-    tenant_bytes: 5 << 20,
-    values: 2 * MAX_USERS_PER_IMPORT * 4,
-    objects: 2 * MAX_USERS_PER_IMPORT,
+    tenant_bytes: 8 << 20,
+    values: MAX_USERS_PER_IMPORT * (10 + MAX_ATTRIBUTES),
+    objects: 2 * MAX_USERS_PER_IMPORT + 1,
     ..BodyLimits::SMALL
 };
+
+/// Number of users that are validated before other tasks get their turn.
+const USERS_PER_TURN: usize = 500;
 
 /// Password hashes by user name.
 type Hashes = BTreeMap<String, String>;
 
+/// Valid users of a request.
+#[derive(Default)]
+struct Import {
+    users: Hashes,
+    /// Profiles of the users that have more than a name and a password.
+    profiles: BTreeMap<String, ProfileChange>,
+    /// Generated passwords by user name.
+    passwords: BTreeMap<String, String>,
+    keep_old: Option<Duration>,
+    superusers: Superusers,
+    /// Average size of a user in the catalog.
+    bytes_each: usize,
+}
+
 pub async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> {
     let scope = Scope::for_caller(call);
     let base = change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
-    let superusers = superusers(call, &scope, &records)?;
-    let users = validate(call, records)?;
-    let limits = UserLimits::of(call, &base, users.len()).await;
-    let edit = Edit::ImportUsers {
-        users: users.clone(),
-        may_replace: call.flag(REPLACE.name) == Some(true),
-        superusers: superusers.clone(),
-    };
+    let import = validate(call, &scope, records).await?;
+    let limits = UserLimits::of(call, &base, import.users.len()).await;
+    profiles::prepare_overlap(&call.admin, import.keep_old).await;
+    let edit = import.edit(call.flag(REPLACE.name) == Some(true));
     let check = |base: &Catalog| {
-        let plan = plan(&scope, base, &users);
+        token_checks::check_users(call, base, import.users.keys())?;
+        let plan = plan(&scope, base, &import);
         let checked = match plan.in_files.first() {
             Some(User {
                 name,
                 file: Some(file),
                 ..
             }) => Err(format!("user {name:?} exists already in {file}")),
-            _ => limits.check(base, plan.counts.created, average_bytes(&users)),
+            _ => import.check_limits(&limits, base, &plan, plan.counts.created),
         };
         checked.map_err(|what| reply::conflict(&what))
     };
     let (base, change) = change::commit(call, &edit, check).await?;
-    let mut done = plan(&scope, &base, &users);
-    plan_superusers(&mut done, &base, &superusers);
-    warn_of_former_superusers(&mut done, &base, &users, &superusers);
-    done.warnings.extend(unknown_tenants(call, users.keys()));
+    let done = plan_with_warnings(call, &scope, &base, &import);
     Ok(UsersImported {
         counts: done.counts,
         outcome: UserCreated {
@@ -73,68 +86,139 @@ pub async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> 
             effects: done.effects,
             warnings: Some(done.warnings).filter(|all| !all.is_empty()),
         },
+        passwords: Some(import.passwords).filter(|all| !all.is_empty()),
     })
 }
 
 pub async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
     let scope = Scope::for_caller(call);
     let base = change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
-    let superusers = superusers(call, &scope, &records)?;
-    let users = validate(call, records)?;
-    let mut plan = plan(&scope, &base, &users);
-    plan_superusers(&mut plan, &base, &superusers);
-    warn_of_former_superusers(&mut plan, &base, &users, &superusers);
-    plan.listed_in = tenants_that_list(call, &users);
+    let import = validate(call, &scope, records).await?;
+    token_checks::check_users(call, &base, import.users.keys())?;
+    let mut plan = plan_with_warnings(call, &scope, &base, &import);
+    plan.listed_in = tenants_that_list(call, &import.users);
     plan.tenants_with_listener = tenants_with_listener(call);
-    plan.warnings.extend(unknown_tenants(call, users.keys()));
     let added = call.number(TOTAL.name).unwrap_or(plan.counts.created);
     let limits = UserLimits::of(call, &base, added).await;
-    if let Err(what) = limits.check(&base, added, average_bytes(&users)) {
-        plan.obstacle = Some(what);
-        return Ok(plan);
-    }
-    let edit = Edit::ImportUsers {
-        users,
-        may_replace: true,
-        superusers,
-    };
-    let obstacle = match edit.apply(&base) {
-        Ok(_) => {
-            let checked = call.admin.catalog.check_available();
-            checked.err().map(|error| error.to_string())
-        }
-        Err(error) => Some(error.to_string()),
+    let store = &call.admin.catalog;
+    let obstacle = if let Err(what) = import.check_limits(&limits, &base, &plan, added) {
+        Some(what)
+    } else if let Err(error) = import.edit(true).apply(&base) {
+        Some(error.to_string())
+    } else if import.needs_profiles() && !store.supports_profiles() {
+        Some(
+            "attributes, expiries and old passwords need a newer release: update all nodes first"
+                .into(),
+        )
+    } else {
+        store.check_available().err().map(|error| error.to_string())
     };
     Ok(ImportPlan { obstacle, ..plan })
 }
 
-fn average_bytes(users: &Hashes) -> usize {
-    let sizes = users.iter().map(|(name, hash)| stored_bytes(name, hash));
-    sizes.sum::<usize>().div_ceil(users.len().max(1))
+impl Import {
+    fn edit(&self, may_replace: bool) -> Edit {
+        Edit::ImportUsers {
+            users: self.users.clone(),
+            profiles: self.profiles.clone(),
+            may_replace,
+            keep_old: self.keep_old,
+            superusers: self.superusers.clone(),
+            now_ms: profiles::now_ms(),
+        }
+    }
+
+    /// Returns whether a node of release 0.5.0 could not enforce this import.
+    fn needs_profiles(&self) -> bool {
+        let is_used = |profile: &ProfileChange| {
+            !profile.attributes.is_empty() || matches!(profile.expiry, Expiry::At(_))
+        };
+        self.keep_old.is_some() || self.profiles.values().any(is_used)
+    }
+
+    /// Checks the limits for `added` new users, and for the attributes of the existing users in `plan`.
+    fn check_limits(
+        &self,
+        limits: &UserLimits,
+        base: &Catalog,
+        plan: &ImportPlan,
+        added: usize,
+    ) -> Result<(), String> {
+        limits.check(base, added, self.bytes_each)?;
+        let growth = |name: &String| {
+            let profile = self.profiles.get(name)?;
+            let grows = !profile.attributes.is_empty() && !profile.keeps(&base.profile(name));
+            grows.then(|| profile.stored_bytes(name))
+        };
+        match plan.existing.iter().filter_map(growth).sum::<usize>() {
+            0 => Ok(()),
+            bytes => limits.check_memory(base, added, bytes + added * self.bytes_each),
+        }
+    }
 }
 
-fn validate(call: &Call, records: UserRecords) -> Answer<Hashes> {
+async fn validate(call: &Call, scope: &Scope, records: UserRecords) -> Answer<Import> {
+    let mut import = Import {
+        superusers: superusers(call, scope, &records)?,
+        keep_old: profiles::overlap(records.keep_old_seconds),
+        ..Import::default()
+    };
     if records.users.len() > MAX_USERS_PER_IMPORT {
         return Err(reply::conflict(&format!(
             "limit of {MAX_USERS_PER_IMPORT} managed users for one request reached: send several, or use `dunlin users import`"
         )));
     }
     let own = OwnUsers::of(call);
-    let mut users = Hashes::new();
+    let mut total_bytes: usize = 0;
     for (index, user) in records.users.into_iter().enumerate() {
+        if index.is_multiple_of(USERS_PER_TURN) {
+            yield_now().await;
+        }
         let invalid =
             |field, what: &str| reply::bad_request(&format!("users[{index}].{field}: {what}"));
-        check_user_name(&user.name).map_err(|what| invalid("name", &what.to_string()))?;
-        check_hash(&user.password_hash)
-            .map_err(|what| invalid("password_hash", &what.to_string()))?;
-        own.check(&user.name)?;
-        tenant_checks::check_hash_cost(&call.caller, &user.password_hash)
-            .map_err(|what| invalid("password_hash", &what))?;
-        if users.insert(user.name, user.password_hash).is_some() {
+        let name = user.name;
+        check_user_name(&name).map_err(|what| invalid("name", &what.to_string()))?;
+        own.check(&name)?;
+        let hash = match (user.password_hash, user.generate) {
+            (Some(hash), false) => {
+                passwords::check_given_hash(&call.caller, &hash)
+                    .map_err(|what| invalid("password_hash", &what))?;
+                hash
+            }
+            (None, true) => {
+                let generated = passwords::generate()?;
+                import.passwords.insert(name.clone(), generated.password);
+                generated.hash
+            }
+            _ => return Err(invalid("password_hash", "set either this or `generate`")),
+        };
+        let profile = ProfileChange {
+            created_at: user.created_at,
+            changed_at: user.changed_at,
+            ..profiles::replacement(user.attributes, user.expires_at)
+        };
+        profile
+            .check()
+            .map_err(|what| invalid("attributes", &what.to_string()))?;
+        total_bytes += stored_bytes(&name, &hash) + profile.stored_bytes(&name);
+        if profile != ProfileChange::default() {
+            import.profiles.insert(name.clone(), profile);
+        }
+        if import.users.insert(name, hash).is_some() {
             return Err(invalid("name", "an earlier user has the same name"));
         }
     }
-    Ok(users)
+    import.bytes_each = total_bytes.div_ceil(import.users.len().max(1));
+    Ok(import)
+}
+
+fn plan_with_warnings(call: &Call, scope: &Scope, base: &Catalog, import: &Import) -> ImportPlan {
+    let mut plan = plan(scope, base, import);
+    plan_superusers(&mut plan, base, &import.superusers);
+    warn_of_former_superusers(&mut plan, base, &import.users, &import.superusers);
+    plan.warnings
+        .extend(unknown_tenants(call, import.users.keys()));
+    plan
 }
 
 /// Returns the superusers of an import, if the caller can give them rules.
@@ -146,9 +230,12 @@ fn superusers(call: &Call, scope: &Scope, records: &UserRecords) -> Answer<Super
     }
     let fix = "import them without `is_superuser`, and add their rules afterwards";
     // The rules of a superuser would override what the operator denies to all clients.
+    let what = format!("only the broker's operator can import superusers: {fix}");
     if let Some(tenant) = &call.caller.tenant {
-        let what = format!("only the broker's operator can import superusers: {fix}");
         return Err(tenant_scope::refusal(tenant, &what));
+    }
+    if token_checks::is_limited(&call.caller) {
+        return Err(token_checks::refusal(&what));
     }
     if let Some(reason) = scope.reason_rules_cannot_be_created() {
         return Err(reply::conflict(&format!(
@@ -233,17 +320,26 @@ fn tenants_that_list(call: &Call, users: &Hashes) -> Option<BTreeMap<String, Str
 }
 
 /// Compares the users of an import with the existing ones.
-fn plan(scope: &Scope, base: &Catalog, users: &Hashes) -> ImportPlan {
+fn plan(scope: &Scope, base: &Catalog, import: &Import) -> ImportPlan {
     let mut plan = ImportPlan::default();
     let mut new = Vec::new();
-    for (name, hash) in users {
+    let mut updated = 0;
+    for (name, hash) in &import.users {
+        let is_kept = |profile: &ProfileChange| profile.keeps(&base.profile(name));
         let policies = scope.policies.iter().map(|(_, policy)| &**policy);
         match (
             base.password_hash(name),
             password_file_overriding_user(policies, name),
         ) {
-            (Some(stored), _) if stored == hash => plan.counts.unchanged += 1,
-            (Some(_), _) => plan.existing.push(name.clone()),
+            (Some(stored), _)
+                if stored == hash && import.profiles.get(name).is_none_or(is_kept) =>
+            {
+                plan.counts.unchanged += 1;
+            }
+            (Some(stored), _) => {
+                updated += usize::from(stored == hash);
+                plan.existing.push(name.clone());
+            }
             (None, None) => new.push(name),
             (None, file) => plan.in_files.push(User {
                 name: name.clone(),
@@ -254,7 +350,8 @@ fn plan(scope: &Scope, base: &Catalog, users: &Hashes) -> ImportPlan {
     }
     plan.counts = ImportCounts {
         created: new.len(),
-        replaced: plan.existing.len(),
+        replaced: plan.existing.len() - updated,
+        updated: (updated > 0).then_some(updated),
         ..plan.counts
     };
     if !new.is_empty() {

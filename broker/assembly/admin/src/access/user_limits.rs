@@ -10,8 +10,8 @@ use crate::tenant_scope::{OwnUsers, shares};
 
 /// Number of users that are allowed whatever `limits.memory` says.
 const GUARANTEED_USERS: usize = 25_000;
-/// Memory for one user from which the shares of tenants follow. With the longest names and hashes, a tenant takes three
-/// times its share.
+/// Memory for one user from which the shares of tenants follow. With the longest names, hashes and attributes, a tenant
+/// takes six times its share.
 const SHARE_BYTES_PER_USER: u64 = 400;
 /// Memory of a cluster node without users and clients, including the recent entries of the metadata log.
 const IDLE_NODE_BYTES: u64 = 60 << 20;
@@ -70,12 +70,18 @@ impl UserLimits {
                 "limit of {MAX_USERS} managed users reached: delete some, or use a plugin for logins"
             ));
         }
-        let stored = base.entries.bytes() as u64 + added as u64 * bytes_each as u64;
+        self.check_memory(base, added, added.saturating_mul(bytes_each))
+    }
+
+    /// Checks whether the catalog may grow by `added` users, and by `bytes` for these or for attributes.
+    pub fn check_memory(&self, base: &Catalog, added: usize, bytes: usize) -> Result<(), String> {
+        let total = base.user_count().saturating_add(added);
+        let stored = base.entries.bytes() as u64 + bytes as u64;
         let needed = self.memory.needed_limit_bytes(stored);
         match self.memory.limit_bytes {
             _ if total <= GUARANTEED_USERS => Ok(()),
             Some(limit) if needed > limit && self.foreign_users.is_some() => {
-                Err("only the broker's operator can add more managed users".into())
+                Err("only the broker's operator can add more managed users or attributes".into())
             }
             Some(limit) if needed > limit => Err(format!(
                 "{total} managed users would leave less than half of limits.memory for clients: raise it to at \
@@ -115,7 +121,7 @@ impl Memory {
     }
 }
 
-/// Returns the size of a user in the catalog, which has its name in two keys.
+/// Returns the size of a user without its profile in the catalog, which has its name in two keys.
 pub fn stored_bytes(name: &str, hash: &str) -> usize {
     2 * name.len() + hash.len() + "user/generation/1000".len()
 }

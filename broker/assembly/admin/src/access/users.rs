@@ -1,32 +1,27 @@
-//! `users`: lists users, and creates, changes and deletes managed ones.
+//! `users`: lists and shows users, and creates and changes managed ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_api::ErrorCode;
 use dunlin_api::access::{
-    AccessChanged, AccessPage, NewPassword, NewUser, User, UserCreated, UserDeleted, Users,
+    AccessChanged, AccessPage, NewPassword, NewUser, PasswordChanged, User, UserAdded, UserChanges,
+    UserCreated, Users,
 };
-use dunlin_auth::{AccessPolicy, hash_password};
+use dunlin_auth::AccessPolicy;
 use dunlin_catalog::Catalog;
-use dunlin_catalog::edit::{Edit, MAX_HASH_BYTES, MAX_PASSWORD_BYTES, check_hash};
-use dunlin_catalog::rules::DEFAULT_DENY_TOPIC;
-use dunlin_managed::catalog::leftovers;
+use dunlin_catalog::edit::Edit;
+use dunlin_catalog::profiles::ScannedUser;
 use dunlin_topic::tenant;
-use serde_json::Value;
-use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 
-use super::change;
 use super::listing::Listing;
+use super::passwords::new_hash;
+use super::profiles::{self, now_ms};
 use super::status::Scope;
-use super::tenant_checks;
 use super::user_limits::{UserLimits, stored_bytes};
+use super::{change, token_checks};
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::tenant_scope::OwnUsers;
-
-/// Allows only one password to be hashed at a time, because each hash needs 19 MiB of memory.
-static HASHING: Semaphore = Semaphore::const_new(1);
 
 pub async fn page(call: &Call) -> Answer<Users> {
     Listing::respond(call, list).await
@@ -41,12 +36,15 @@ fn list(listing: &Listing) -> Users {
         let names = users.file().users();
         names.map(move |name| (name, Some(path.as_str())))
     });
-    let configured = Vec::from_iter(configured.filter(|(name, _)| listing.matches(name)));
+    let is_found = |name: &str| !listing.filters_profiles() && listing.matches(name);
+    let configured = Vec::from_iter(configured.filter(|(name, _)| is_found(name)));
     let catalog = &listing.catalog;
-    let is_listed = |name: &&str| listing.own_users.contains(name) && listing.matches(name);
+    let is_listed = |user: &ScannedUser<'_>| listing.has_user(user);
     let (cursor, known_count) = split_count(&listing.after, catalog);
+    // First logins don't count as changes of the users.
+    let known_count = known_count.filter(|_| listing.uses_old_password.is_none());
     let managed_count = if listing.is_filtered() {
-        known_count.unwrap_or_else(|| catalog.user_names().filter(is_listed).count())
+        known_count.unwrap_or_else(|| catalog.scan_users("").filter(is_listed).count())
     } else {
         catalog.user_count()
     };
@@ -57,12 +55,11 @@ fn list(listing: &Listing) -> Users {
         Some((name, file)) => (name, Some(Some(file).filter(|file| !file.is_empty()))),
         None => (cursor, None),
     };
-    let managed = catalog
-        .users_from(after.0)
-        .map(|(name, _)| name)
-        .filter(is_listed);
+    let managed = catalog.scan_users(after.0).filter(is_listed);
     // The first one may be the cursor, and the last one shows whether there is another page.
-    let managed = managed.take(listing.limit + 2).map(|name| (name, None));
+    let managed = managed
+        .take(listing.limit + 2)
+        .map(|user| (user.name, None));
     let mut found = Vec::from_iter(
         managed
             .chain(configured)
@@ -85,15 +82,40 @@ fn list(listing: &Listing) -> Users {
         next,
     };
     let users = found.into_iter();
-    let users = users.map(|(name, file)| User {
-        name: name.into(),
-        managed: file.is_none(),
-        file: file.map(Into::into),
-        overridden_by: password_file_overriding_user(listing.policies(), name)
-            .filter(|_| file.is_none()),
-    });
+    let users = users.map(|(name, file)| describe(listing, name, file));
     let users = users.collect();
     Users { users, page }
+}
+
+pub async fn show(call: &Call) -> Answer<User> {
+    let name = call.text("name").unwrap_or_default();
+    let listing = Listing::of(call)?;
+    listing.own_users.check(name)?;
+    if listing.catalog.has_user(name) {
+        return Ok(describe(&listing, name, None));
+    }
+    let file = listing
+        .policies()
+        .find_map(|policy| password_file_with_user(policy, name));
+    match file {
+        Some(file) => Ok(describe(&listing, name, Some(&file))),
+        None => Err(reply::not_found(&format!("no user is named {name:?}"))),
+    }
+}
+
+/// Returns the user of a password file, or else a managed user.
+fn describe(listing: &Listing, name: &str, file: Option<&str>) -> User {
+    match file {
+        Some(file) => User {
+            name: name.into(),
+            file: Some(file.into()),
+            ..User::default()
+        },
+        None => User {
+            overridden_by: password_file_overriding_user(listing.policies(), name),
+            ..profiles::describe(&listing.catalog, name)
+        },
+    }
 }
 
 /// Appends the number of matching managed users to a cursor, so that the next page need not read all names again.
@@ -114,7 +136,7 @@ fn split_count<'a>(after: &'a str, catalog: &Catalog) -> (&'a str, Option<usize>
     (after, None)
 }
 
-pub async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
+pub async fn create(call: &Call, user: NewUser) -> Answer<UserAdded> {
     let name = user.name;
     OwnUsers::of(call).check(&name)?;
     let scope = Scope::for_caller(call);
@@ -125,14 +147,24 @@ pub async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
         let what = format!("user {name:?} exists already in {file}");
         return Err(reply::conflict(&what));
     }
-    let hash = new_hash(call, user.password, user.password_hash).await?;
+    let secret = NewPassword {
+        password: user.password,
+        password_hash: user.password_hash,
+        generate: user.generate,
+        keep_old_seconds: None,
+    };
+    let (hash, password) = new_hash(&call.caller, secret).await?;
+    let profile = profiles::replacement(Some(user.attributes), user.expires_at.map(Some));
     let limits = UserLimits::of(call, &base, 1).await;
-    let bytes = stored_bytes(&name, &hash);
+    let bytes = stored_bytes(&name, &hash) + profile.stored_bytes(&name);
     let edit = Edit::CreateUser {
         name: name.clone(),
         hash,
+        profile,
+        now_ms: now_ms(),
     };
     let check = |base: &Catalog| {
+        token_checks::check_users(call, base, [&name])?;
         limits
             .check(base, 1, bytes)
             .map_err(|what| reply::conflict(&what))
@@ -148,11 +180,12 @@ pub async fn create(call: &Call, user: NewUser) -> Answer<UserCreated> {
         )
     });
     let warnings = Vec::from_iter(warning.into_iter().chain(unknown_tenants(call, [&name])));
-    Ok(UserCreated {
+    let outcome = UserCreated {
         change,
         effects: scope.effects_of_creating_first_user(),
         warnings: (!warnings.is_empty()).then_some(warnings),
-    })
+    };
+    Ok(UserAdded { outcome, password })
 }
 
 /// Returns a warning if users can't log in, because their names end in a tenant that the configuration lacks.
@@ -185,7 +218,7 @@ pub fn unknown_tenants<'a>(
 }
 
 /// Returns the user name in the path of a request, if the caller may change that user.
-async fn name_of_user_to_change(call: &Call, scope: &Scope) -> Answer<String> {
+pub(super) async fn name_of_user_to_change(call: &Call, scope: &Scope) -> Answer<String> {
     let base = change::catalog_to_change(call, scope.reason_access_is_read_only()).await?;
     let name = call.text("name").unwrap_or_default().to_owned();
     OwnUsers::of(call).check(&name)?;
@@ -195,48 +228,52 @@ async fn name_of_user_to_change(call: &Call, scope: &Scope) -> Answer<String> {
     Ok(name)
 }
 
-pub async fn set_password(call: &Call, user: NewPassword) -> Answer<AccessChanged> {
+pub async fn set_password(call: &Call, request: NewPassword) -> Answer<PasswordChanged> {
     let scope = Scope::for_caller(call);
     let name = name_of_user_to_change(call, &scope).await?;
-    let hash = new_hash(call, user.password, user.password_hash).await?;
-    let edit = Edit::SetPassword { name, hash };
-    Ok(change::commit(call, &edit, |_| Ok(())).await?.1)
+    let keep_old = profiles::overlap(request.keep_old_seconds);
+    let (hash, password) = new_hash(&call.caller, request).await?;
+    profiles::prepare_overlap(&call.admin, keep_old).await;
+    let now_ms = now_ms();
+    let edit = Edit::SetPassword {
+        name: name.clone(),
+        hash,
+        keep_old,
+        now_ms,
+    };
+    let check = |base: &Catalog| token_checks::check_users(call, base, [&name]);
+    let (_, change) = change::commit(call, &edit, check).await?;
+    let catalog = call.admin.catalog.current();
+    Ok(PasswordChanged {
+        change,
+        password,
+        old_password_ends_at: catalog.old_password(&name, now_ms).map(|old| old.until),
+    })
 }
 
-pub async fn delete(call: &Call) -> Answer<UserDeleted> {
+pub async fn patch(call: &Call, changes: UserChanges) -> Answer<AccessChanged> {
     let scope = Scope::for_caller(call);
     let name = name_of_user_to_change(call, &scope).await?;
-    let rules = leftovers::plan_rule_removal(&scope.policies, [name.clone()].into());
-    let (removes_rules, needs_a_rule) = (!rules.users.is_empty(), rules.needs_a_rule);
-    let edit = Edit::DeleteUser {
+    let profile = profiles::patch(changes.attributes, changes.expires_at);
+    let limits = UserLimits::of(call, &call.admin.catalog.current(), 0).await;
+    let growth = profile.stored_bytes(&name);
+    let adds_attributes = profile.attributes.values().any(Option::is_some);
+    let edit = Edit::ChangeUser {
         name: name.clone(),
-        rules,
+        profile,
+        ends_overlap: changes.end_old_password,
+        now_ms: now_ms(),
     };
-    let (base, change) = change::commit(call, &edit, |_| Ok(())).await?;
-    let mut deleted = base.rules_of(&name);
-    deleted.retain(|_| removes_rules);
-    let files = scope.files_with_rules(&name).into_iter();
-    let in_files = files.map(|file| {
-        format!("{file} still has rules for this name. Remove them, or they apply to the next user of this name.")
-    });
-    let were_last = needs_a_rule && !deleted.is_empty() && deleted.len() == base.rule_count();
-    let own = OwnUsers::of(call);
-    deleted.retain(|id| {
-        base.rule(*id)
-            .is_some_and(|rule| tenant_checks::owns_rule(&call.caller, &own, &rule))
-    });
-    let replaced = (were_last && call.caller.tenant.is_none()).then(|| {
-        format!(
-            "The user had the last rules. The new rule `deny {DEFAULT_DENY_TOPIC}` keeps all topics denied that no \
-             rule allows."
-        )
-    });
-    let warnings: Vec<_> = in_files.chain(replaced).collect();
-    Ok(UserDeleted {
-        change,
-        deleted_rules: deleted,
-        warnings: (!warnings.is_empty()).then_some(warnings),
-    })
+    let check = |base: &Catalog| {
+        token_checks::check_users(call, base, [&name])?;
+        if adds_attributes {
+            limits
+                .check_memory(base, 0, growth)
+                .map_err(|what| reply::conflict(&what))?;
+        }
+        Ok(())
+    };
+    Ok(change::commit(call, &edit, check).await?.1)
 }
 
 /// Returns an error response if a password file has this user.
@@ -268,44 +305,6 @@ fn password_file_with_user(policy: &AccessPolicy, name: &str) -> Option<String> 
     let (path, users) = policy.password_file()?;
     let has_user = users.file().contains_user(name);
     has_user.then(|| path.display().to_string())
-}
-
-/// Returns the hash to store for a request, which has either a password or its hash.
-async fn new_hash(call: &Call, password: Option<Value>, given: Option<Value>) -> Answer<String> {
-    let problem = match (password, given) {
-        (Some(password), None) => return hash(password).await,
-        (None, Some(Value::String(text))) => match check_hash(&text)
-            .map_err(|error| error.to_string())
-            .and_then(|()| tenant_checks::check_hash_cost(&call.caller, &text))
-        {
-            Ok(()) => return Ok(text),
-            Err(problem) => format!("password_hash: {problem}"),
-        },
-        (None, Some(_)) => {
-            format!("password_hash: must be a text of at most {MAX_HASH_BYTES} bytes")
-        }
-        _ => "set either `password` or `password_hash`".into(),
-    };
-    Err(reply::bad_request(&problem))
-}
-
-/// Hashes a password on another thread.
-async fn hash(password: Value) -> Answer<String> {
-    let password = match password {
-        Value::String(text) if (1..=MAX_PASSWORD_BYTES).contains(&text.len()) => text,
-        _ => {
-            let what = format!("password: must be a text of 1 to {MAX_PASSWORD_BYTES} bytes");
-            return Err(reply::bad_request(&what));
-        }
-    };
-    let failed = |error: String| {
-        let what = format!("cannot hash the password: {error}");
-        reply::error(ErrorCode::Unavailable, &what)
-    };
-    let _permit = HASHING.acquire().await;
-    let hashed = spawn_blocking(move || hash_password(password.as_bytes())).await;
-    let hashed = hashed.map_err(|error| failed(error.to_string()))?;
-    hashed.map_err(|error| failed(error.to_string()))
 }
 
 #[cfg(test)]

@@ -147,7 +147,7 @@ fn diagnosis() -> Vec<Route> {
 }
 
 fn access() -> Vec<Route> {
-    use crate::access::{export, rules, status, transfer, users};
+    use crate::access::{deletion, export, rules, status, transfer, users};
     use crate::clients::bans;
     vec![
         merged(api::bans::LIST, bans::list, bans::merge_bans),
@@ -155,12 +155,15 @@ fn access() -> Vec<Route> {
         plain(api::bans::LIFT, bans::lift),
         plain(api::access::STATUS, status::status),
         plain(api::access::USERS, users::page),
+        plain(api::access::SHOW_USER, users::show),
         json(api::access::CREATE_USER, users::create),
         json(api::access::SET_PASSWORD, users::set_password),
-        plain(api::access::DELETE_USER, users::delete),
+        json(api::access::CHANGE_USER, users::patch),
+        plain(api::access::DELETE_USER, deletion::delete_one),
         json(api::user_transfer::IMPORT, transfer::import).limits(transfer::BODY_LIMITS),
         json(api::user_transfer::CHECK, transfer::check).limits(transfer::BODY_LIMITS),
         plain(api::user_transfer::EXPORT, export::export),
+        json(api::user_transfer::DELETE, deletion::delete_many).limits(transfer::BODY_LIMITS),
         plain(api::access::RULES, rules::page),
         json(api::access::CREATE_RULE, rules::create),
         plain(api::access::DELETE_RULE, rules::delete),

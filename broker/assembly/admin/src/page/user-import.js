@@ -9,7 +9,7 @@ import { saveFile } from "./parts.js";
 import { TOO_LARGE, credentials, formatPasswords, parseUsers } from "./user-sheet.js";
 import { count, joinNames, RequestError, some } from "./words.js";
 
-/** @typedef {{ name: string, hash: string, generated?: string }} User */
+/** @typedef {{ name: string, hash: string, generated?: string, profile: object }} User */
 
 const PASSWORDS_FILE = "passwords.csv";
 /** Size of the largest request. A larger file would only freeze the page. */
@@ -37,7 +37,7 @@ export function importUsers(editor) {
     const users = [];
     for (const row of rows) {
       fill(effects, h("li", `Hashing ${count(users.length + 1)} of ${count(rows.length)} …`));
-      users.push(await credentials(row));
+      users.push({ ...await credentials(row), profile: row.profile });
       if (isOutdated()) return null;
     }
     const version = String(editor.access().version), plan = await post("access/users/check" + query({ version }), records(users));
@@ -46,7 +46,7 @@ export function importUsers(editor) {
       : plan.existing.length && existing.value !== "replace" ? `The user ${plan.existing[0]} exists already.` : plan.obstacle;
     if (conflict) throw new RequestError(conflict, 409);
     const generated = users.filter((user) => user.generated).length;
-    fill(effects, [`${count(plan.created)} new, ${count(plan.replaced)} replaced, ${count(plan.unchanged)} unchanged.`,
+    fill(effects, [`${count(plan.created)} new, ${count(plan.replaced + (plan.updated ?? 0))} replaced, ${count(plan.unchanged)} unchanged.`,
       generated > 0 && `Your browser saves ${some(generated, "generated password")} as \`${PASSWORDS_FILE}\`. There is no other copy.`,
       ...plan.effects, ...plan.warnings].map((text) => text && h("li", withCode(text))));
     reviewed = { users, version };
@@ -84,4 +84,4 @@ export function importUsers(editor) {
 }
 
 /** @param {User[]} users */
-const records = (users) => ({ users: users.map(({ name, hash }) => ({ name, password_hash: hash })) });
+const records = (users) => ({ users: users.map(({ name, hash, profile }) => ({ name, password_hash: hash, ...profile })) });

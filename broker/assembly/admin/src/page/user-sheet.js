@@ -3,10 +3,12 @@
 
 import { RequestError } from "./words.js";
 
-/** @typedef {{ name: string, password: string, hash: string }} Row */
+/** @typedef {{ name: string, password: string, hash: string, profile: object }} Row */
 
 const { crypto } = globalThis;
-const COLUMNS = ["name", "password", "password_hash", "tenant"];
+/** Columns of an export that the API takes under the same names. */
+const PROFILE_COLUMNS = ["attributes", "expires_at", "created_at", "changed_at"];
+const COLUMNS = ["name", "password", "password_hash", "tenant", ...PROFILE_COLUMNS];
 /** Characters and length of generated passwords, as in `dunlin users add --generate`. */
 const ALPHABET = "23456789abcdefghijkmnpqrstuvwxyz", PASSWORD_LENGTH = 28;
 const SALT_BYTES = 12;
@@ -35,9 +37,26 @@ export function parseUsers(text) {
       : password && hash ? "has both a password and a hash"
         : /^(\$\w+\$.{20,}|null|none|\\N|\s.*|.*\s)$/is.test(password) && "has a password with outer spaces, or one that looks like a hash or a missing value";
     if (problem) throw invalid(`Row ${index + 2} ${problem}.`);
+    const profile = Object.fromEntries(PROFILE_COLUMNS.filter((column) => header.includes(column))
+      .map((column) => [column, parseProfileCell(column, cells[header.indexOf(column)].trim(), index + 2)]));
     // Exports put an apostrophe before names that spreadsheets would evaluate.
-    return { name: name.trim().replace(/^'(?=[=+@-])/, "") + (tenant.trim() && "@" + tenant.trim()), password, hash: hash.trim() };
+    return { name: name.trim().replace(/^'(?=[=+@-])/, "") + (tenant.trim() && "@" + tenant.trim()), password, hash: hash.trim(), profile };
   });
+}
+
+/** Reads a cell as an export writes it. @param {string} column @param {string} text @param {number} row */
+function parseProfileCell(column, text, row) {
+  const unreadable = () => invalid(`Row ${row} has an invalid \`${column}\`. ${OTHER_FORMATS}`);
+  if (column === "attributes") {
+    try {
+      return JSON.parse(text || "{}");
+    } catch {
+      throw unreadable();
+    }
+  }
+  if (!text) return null;
+  if (!/^\d{4}-\d\d-\d\d(T.+Z)?$/.test(text) || Number.isNaN(Date.parse(text))) throw unreadable();
+  return Date.parse(text);
 }
 
 /** Returns the hash for a row, and a generated password if the row has neither. @param {Row} row */

@@ -39,6 +39,33 @@ const BCRYPT_DIGEST_BYTES: usize = 23;
 /// Number of password bytes that bcrypt uses. It ignores all further bytes.
 const BCRYPT_KEY_BYTES: usize = 72;
 
+/// Beginnings of the hashes of other programs, and the names of their formats.
+const FOREIGN_FORMATS: [(&[&str], &str); 13] = [
+    (&["$1$"], "crypt's MD5 ($1$)"),
+    (&["$5$"], "crypt's SHA-256 ($5$)"),
+    (&["$6$rounds="], SHA512_CRYPT),
+    (&["$y$", "$gy$"], "crypt's yescrypt ($y$)"),
+    (&["$apr1$"], "Apache's MD5 ($apr1$)"),
+    (&["$argon2i$", "$argon2d$"], "argon2i or argon2d"),
+    (&["$scrypt$", "scrypt$", "scrypt:"], "scrypt"),
+    (&["$pbkdf2"], "Passlib's PBKDF2 ($pbkdf2)"),
+    (
+        &["pbkdf2_sha", "argon2$argon2", "bcrypt$$", "bcrypt_sha256$"],
+        "Django's format (ALGORITHM$...)",
+    ),
+    (&["pbkdf2:sha"], "Werkzeug's PBKDF2 (pbkdf2:)"),
+    (&["PBKDF2$"], "mosquitto-go-auth's PBKDF2 (PBKDF2$)"),
+    (&["{SHA", "{SSHA"], "LDAP's format ({SHA} or {SSHA})"),
+    (&["SCRAM-SHA-"], "a SCRAM verifier"),
+];
+const SHA512_CRYPT: &str =
+    "crypt's SHA-512 ($6$ from `openssl passwd -6` or /etc/shadow, unlike Mosquitto's $6$)";
+/// Number of characters of the digest in crypt's `$6$`.
+const SHA512_CRYPT_CHARS: usize = 86;
+/// Numbers of hexadecimal digits of MD5, SHA-1 and SHA-2.
+const HEXADECIMAL_DIGEST_CHARS: [usize; 6] = [32, 40, 56, 64, 96, 128];
+const SUPPORTED_FORMATS: &str = "$argon2id$, $2b$, $emqx$, and Mosquitto's $7$ and $6$";
+
 /// Base64 with bcrypt's alphabet. Ignores the unused bits of the last character, which some implementations don't
 /// clear.
 const BASE64_OF_BCRYPT: GeneralPurpose = GeneralPurpose::new(
@@ -121,6 +148,9 @@ impl PasswordHash {
     /// # Errors
     /// Returns the problem and its solution, without the hash.
     pub fn parse(text: &str) -> Result<Self, InvalidHash> {
+        if let Some(format) = Self::foreign_format(text) {
+            return Err(unsupported(format));
+        }
         let fields: Vec<&str> = text.splitn(7, '$').collect();
         let (scheme, salt, digest) = match *fields {
             ["", "6", salt, digest] => (Scheme::Sha512, salt, digest),
@@ -149,6 +179,29 @@ impl PasswordHash {
         };
         hash.check_lengths()?;
         Ok(hash)
+    }
+
+    /// Returns the name of the format, if `text` is the hash of another program that the broker can't verify.
+    pub fn foreign_format(text: &str) -> Option<&'static str> {
+        // The last character of crypt's digest can't end 64 bytes in base64, so no valid hash of Mosquitto matches.
+        if let Some((_, digest)) = text
+            .strip_prefix("$6$")
+            .and_then(|rest| rest.split_once('$'))
+            && digest.len() == SHA512_CRYPT_CHARS
+            && digest.ends_with(['.', '/', '0', '1'])
+        {
+            return Some(SHA512_CRYPT);
+        }
+        let found = FOREIGN_FORMATS
+            .iter()
+            .find(|(prefixes, _)| prefixes.iter().any(|prefix| text.starts_with(prefix)));
+        found.map(|(_, format)| *format)
+    }
+
+    /// Returns whether `text` looks like a hexadecimal digest. It may also be a random token.
+    pub fn is_bare_digest(text: &str) -> bool {
+        HEXADECIMAL_DIGEST_CHARS.contains(&text.len())
+            && text.bytes().all(|byte| byte.is_ascii_hexdigit())
     }
 
     fn parse_bcrypt(cost: &str, text: &str) -> Result<Self, InvalidHash> {
@@ -300,16 +353,24 @@ pub(super) fn salted_sha512(password: &[u8], salt: &[u8]) -> [u8; SHA512_BYTES] 
 fn unknown_format(fields: &[&str]) -> InvalidHash {
     InvalidHash::new(match *fields {
         [""] => "the hash is missing",
-        ["", "argon2i" | "argon2d", ..] => "argon2i and argon2d are not supported, only argon2id",
         ["", "argon2id", version, ..] if version != "v=19" => {
             "only argon2id version 19 (v=19) is supported"
         }
         ["", "6" | "7" | "argon2id" | "2a" | "2b" | "2y" | "emqx", ..] => {
             "the hash has missing or extra fields"
         }
-        ["", ..] => "the hash does not begin with $argon2id$, $7$, $6$ or $2b$",
+        ["", ..] => return unsupported("the format after the first $"),
+        [text] if PasswordHash::is_bare_digest(text) => {
+            return unsupported("a hexadecimal digest without its algorithm");
+        }
         _ => "the password is not hashed",
     })
+}
+
+fn unsupported(format: &str) -> InvalidHash {
+    InvalidHash::new(format!(
+        "{format} is not supported, only {SUPPORTED_FORMATS}"
+    ))
 }
 
 fn decode(what: &str, text: &str) -> Result<Box<[u8]>, InvalidHash> {

@@ -6,6 +6,7 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use dunlin_auth::{HashFunction, SaltPosition};
 use dunlin_text::decode::Encoding;
+use dunlin_text::durations;
 use strum::VariantNames;
 
 use super::api::ApiOptions;
@@ -15,23 +16,41 @@ use super::confirmation::Confirmation;
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum UsersCommand {
     /// List managed users and the users of password files
-    List(ListOptions),
-    /// Create a managed user
-    Add(PasswordOptions),
-    /// Change the password of a managed user
-    Passwd(PasswordOptions),
-    /// Delete a managed user with its connections, sessions and managed rules
-    Delete {
+    List {
+        #[command(flatten)]
+        filter: UserFilter,
+        #[command(flatten)]
+        list: ListOptions,
+    },
+    /// Show the attributes and dates of a user, and the state of its passwords
+    Show {
         /// User name
         name: String,
         #[command(flatten)]
-        confirmation: Confirmation,
-        #[command(flatten)]
-        change: ChangeOptions,
+        api: ApiOptions,
     },
+    /// Create a managed user
+    Add {
+        #[command(flatten)]
+        password: PasswordOptions,
+        #[command(flatten)]
+        profile: ProfileOptions,
+    },
+    /// Change the password of a managed user
+    Passwd {
+        #[command(flatten)]
+        password: PasswordOptions,
+        /// Accept the old password for this time too, such as 12h or 7d, and disconnect its clients only then
+        #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
+        keep_old: Option<u32>,
+    },
+    /// Change the attributes or the expiry of a managed user, or end its old password
+    Set(UserSetOptions),
+    /// Delete managed users with their connections, sessions and managed rules
+    Delete(UserDeleteOptions),
     /// Create the users of a CSV or JSON file: all or none up to 25,000, and more in batches
     Import(UserImportOptions),
-    /// Write the managed users with their password hashes as CSV
+    /// Write the managed users with their password hashes, attributes and dates as CSV
     Export(UserExportOptions),
 }
 
@@ -95,6 +114,66 @@ pub struct ListOptions {
     pub api: ApiOptions,
 }
 
+/// Conditions of `dunlin users list`.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct UserFilter {
+    /// Only users with this attribute, whose value may have * and ?; can be repeated
+    #[arg(long, value_name = "NAME[=PATTERN]")]
+    pub attribute: Vec<String>,
+    /// Only users that have not logged in with their new password since a change with --keep-old
+    #[arg(long)]
+    pub uses_old_password: bool,
+}
+
+/// Attributes and expiry of a user.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct ProfileOptions {
+    /// Set an attribute, which only describes the user; can be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_attribute)]
+    pub attribute: Vec<(String, String)>,
+    /// Time from which the user can't log in: a duration such as 90d, 2030-01-01, 2030-01-01T12:00:00Z, or never
+    #[arg(long, value_name = "TIME")]
+    pub expires: Option<String>,
+}
+
+/// Options of `dunlin users set`.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct UserSetOptions {
+    /// User name
+    pub name: String,
+    #[command(flatten)]
+    pub profile: ProfileOptions,
+    /// Remove an attribute; can be repeated
+    #[arg(long, value_name = "NAME")]
+    pub remove_attribute: Vec<String>,
+    /// Stop accepting the old password now, and disconnect its clients
+    #[arg(long)]
+    pub end_old_password: bool,
+    #[command(flatten)]
+    pub change: ChangeOptions,
+}
+
+/// Options of `dunlin users delete`.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct UserDeleteOptions {
+    /// User names. Without a terminal, more than one need --yes
+    #[arg(value_name = "NAME", required_unless_present = "file")]
+    pub names: Vec<String>,
+    /// File with a name on each line, or a CSV or JSON file as for `import`; - for standard input
+    #[arg(long, value_name = "FILE", conflicts_with = "names")]
+    pub file: Option<PathBuf>,
+    /// Encoding of a file without a byte order mark, such as windows-1252 or shift_jis
+    #[arg(long, value_name = "LABEL", default_value = "utf-8", value_parser = parse_encoding)]
+    pub encoding: &'static Encoding,
+    /// Only show how many users would be deleted
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+    #[command(flatten)]
+    pub change: ChangeOptions,
+}
+
 /// Options of commands that set a password. The password is not an argument, because other users could see it.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct PasswordOptions {
@@ -127,7 +206,8 @@ pub struct GenerateOptions {
 /// Options of `dunlin users import`.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct UserImportOptions {
-    /// CSV or JSON file with the columns name, password or password_hash, and optionally tenant; - for standard input
+    /// CSV or JSON file with the columns name, password or password_hash, and optionally tenant, attributes and
+    /// expires_at; - for standard input
     pub file: PathBuf,
     /// Encoding of a file without a byte order mark, such as windows-1252 or shift_jis
     #[arg(long, value_name = "LABEL", default_value = "utf-8", value_parser = parse_encoding)]
@@ -135,9 +215,12 @@ pub struct UserImportOptions {
     /// Check the file and show what would change, without changing or generating anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Change the passwords of users that exist already
+    /// Change the passwords, attributes and expiries of users that exist already
     #[arg(long)]
     pub replace: bool,
+    /// Accept the replaced passwords for this time too, such as 12h or 7d
+    #[arg(long, value_name = "DURATION", value_parser = parse_seconds, requires = "replace")]
+    pub keep_old: Option<u32>,
     /// Keep the passwords of users that exist already
     #[arg(long, conflicts_with = "replace")]
     pub skip_existing: bool,
@@ -195,6 +278,19 @@ pub struct ChangeOptions {
     pub if_version: Option<u64>,
     #[command(flatten)]
     pub api: ApiOptions,
+}
+
+fn parse_seconds(text: &str) -> Result<u32, &'static str> {
+    let time = durations::parse(text).ok_or("expected a number with a unit, such as 12h or 7d")?;
+    let seconds = u32::try_from(time.as_secs()).ok();
+    seconds
+        .filter(|seconds| *seconds > 0)
+        .ok_or("must be from 1s to 49710d")
+}
+
+fn parse_attribute(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.into(), value.into()))
 }
 
 fn parse_encoding(label: &str) -> Result<&'static Encoding, &'static str> {

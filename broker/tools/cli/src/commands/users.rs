@@ -2,30 +2,33 @@
 
 mod batches;
 mod csv;
+mod dates;
+mod delete;
 mod export;
 mod import;
+mod list;
 mod parts;
 mod problems;
 mod secrets;
 mod sheet;
 
+use std::collections::BTreeMap;
+
 use dunlin_api::ApiRequest;
 use dunlin_api::access::{
-    CREATE_USER, DELETE_USER, NewPassword, NewUser, SET_PASSWORD, STATUS, USERS, User, Users,
+    CHANGE_USER, CREATE_USER, NewPassword, NewUser, SET_PASSWORD, STATUS, UserChanges,
 };
 use dunlin_auth::generate_password;
+use dunlin_text::durations::format_millis;
 use dunlin_text::printable::printable;
 
-use self::parts::{for_each_part, table_piece};
 use self::secrets::SecretOutput;
 pub use self::sheet::parse_users;
-use crate::arguments::{ListOptions, PasswordOptions, UsersCommand};
+use crate::arguments::{PasswordOptions, ProfileOptions, UserSetOptions, UsersCommand};
 use crate::commands::api_client::ApiClient;
-use crate::commands::operator::access::{describe_change, footer, if_version, report};
-use crate::commands::output::{cell, name_cell, parse, print};
+use crate::commands::operator::access::{describe_change, if_version, report};
 use crate::commands::passwd::{prompt_for_password, read_password};
-use crate::commands::table::format_table;
-use crate::error::Result;
+use crate::error::{Result, bail};
 
 /// Runs `dunlin users`.
 ///
@@ -33,48 +36,75 @@ use crate::error::Result;
 /// A password or file cannot be read or written, or the broker cannot be reached or returned an error.
 pub fn users(command: &UsersCommand) -> Result<()> {
     match command {
-        UsersCommand::List(options) => list(options),
-        UsersCommand::Add(options) => {
-            let done = format!("User {} created", printable(&options.name));
-            set_password(options, &done, |secret| {
-                CREATE_USER.request().body(&NewUser {
-                    name: options.name.clone(),
-                    password: secret.password,
-                    password_hash: secret.password_hash,
-                })
-            })
-        }
-        UsersCommand::Passwd(options) => {
-            let done = format!("Password of {} changed", printable(&options.name));
-            set_password(options, &done, |secret| {
-                SET_PASSWORD.at(&options.name).body(&secret)
-            })
-        }
+        UsersCommand::List { filter, list } => list::list(filter, list),
+        UsersCommand::Show { name, api } => list::show(name, api),
+        UsersCommand::Add { password, profile } => add(password, profile),
+        UsersCommand::Passwd { password, keep_old } => passwd(password, *keep_old),
+        UsersCommand::Set(options) => set(options),
+        UsersCommand::Delete(options) => delete::delete(options),
         UsersCommand::Import(options) => import::import(options),
         UsersCommand::Export(options) => export::export(options),
-        UsersCommand::Delete {
-            name,
-            confirmation,
-            change,
-        } => {
-            confirmation.ask(&format!(
-                "Delete user {} with its sessions and their queued messages?",
-                printable(name)
-            ))?;
-            let request = if_version(change, DELETE_USER.at(name));
-            let answer = ApiClient::new(&change.api)?.ask(request)?;
-            let rules = match answer.parse()?.deleted_rules.len() {
-                0 => String::new(),
-                1 => " with its rule".into(),
-                count => format!(" with its {count} rules"),
-            };
-            report(
-                change,
-                answer.json,
-                &format!("User {} deleted{rules}", printable(name)),
-            )
-        }
     }
+}
+
+fn add(options: &PasswordOptions, profile: &ProfileOptions) -> Result<()> {
+    let expires_at = expiry(profile)?.flatten();
+    let done = format!("User {} created", printable(&options.name));
+    set_password(options, &done, |secret| {
+        CREATE_USER.request().body(&NewUser {
+            name: options.name.clone(),
+            password: secret.password,
+            password_hash: secret.password_hash,
+            generate: false,
+            attributes: profile.attribute.iter().cloned().collect(),
+            expires_at,
+        })
+    })
+}
+
+fn passwd(options: &PasswordOptions, keep_old_seconds: Option<u32>) -> Result<()> {
+    let mut done = format!("Password of {} changed", printable(&options.name));
+    if let Some(seconds) = keep_old_seconds {
+        let time = format_millis(u64::from(seconds) * 1_000);
+        done += &format!(", and the old one is kept for {time}");
+    }
+    set_password(options, &done, |secret| {
+        SET_PASSWORD.at(&options.name).body(&NewPassword {
+            keep_old_seconds,
+            ..secret
+        })
+    })
+}
+
+fn set(options: &UserSetOptions) -> Result<()> {
+    let removed = options.remove_attribute.iter();
+    let mut attributes = BTreeMap::from_iter(removed.map(|name| (name.clone(), None)));
+    for (name, value) in &options.profile.attribute {
+        attributes.insert(name.clone(), Some(value.clone()));
+    }
+    let changes = UserChanges {
+        attributes,
+        expires_at: expiry(&options.profile)?,
+        end_old_password: options.end_old_password,
+    };
+    if changes.attributes.is_empty() && changes.expires_at.is_none() && !changes.end_old_password {
+        bail!(
+            "nothing to change; add --attribute, --remove-attribute, --expires or --end-old-password"
+        );
+    }
+    let request = if_version(&options.change, CHANGE_USER.at(&options.name));
+    let answer = ApiClient::new(&options.change.api)?.ask(request.body(&changes))?;
+    let done = format!("User {} changed", printable(&options.name));
+    report(&options.change, answer.json, &done)
+}
+
+/// Returns the value of `--expires` as requests have it: `None` without the option, and `Some(None)` for `never`.
+fn expiry(profile: &ProfileOptions) -> Result<Option<Option<u64>>> {
+    profile
+        .expires
+        .as_deref()
+        .map(dates::parse_expiry)
+        .transpose()
 }
 
 /// Reads or generates a password, and sends the `request` for it.
@@ -93,10 +123,11 @@ fn set_password<R>(
     let api = ApiClient::new(&change.api)?;
     // This request detects a wrong address or token before the generated password is written.
     api.ask(STATUS)?;
+    // Unlike a password that the broker generates, this one is saved before it takes effect.
     let generated = generate_password()?;
     let request = request(NewPassword {
-        password: None,
         password_hash: Some(generated.hash.into()),
+        ..NewPassword::default()
     });
     let commit = || api.change(if_version(change, request));
     let answer =
@@ -115,42 +146,6 @@ fn credentials(options: &PasswordOptions) -> Result<NewPassword> {
     Ok(NewPassword {
         password,
         password_hash,
+        ..NewPassword::default()
     })
-}
-
-/// Prints the users while it fetches them.
-fn list(options: &ListOptions) -> Result<()> {
-    let api = ApiClient::new(&options.api)?;
-    let request = USERS
-        .request()
-        .with_optional("search", options.search.as_ref());
-    for_each_part(
-        options.limit as usize,
-        |after, size| Ok(api.pages_after(&request, "users", size, after)?.json),
-        |part| {
-            if options.api.json {
-                return print(&part.json());
-            }
-            let Users { users, page } = parse(&part.answer)?;
-            print(table_piece(&user_table(users), part.is_first))?;
-            if part.is_last {
-                print(&footer(part.end(), &page))?;
-            }
-            Ok(())
-        },
-    )?;
-    Ok(())
-}
-
-fn user_table(users: Vec<User>) -> String {
-    let row = |user: User| {
-        let source = match (user.file, user.overridden_by) {
-            (None, None) => "managed".into(),
-            (None, file) => format!("managed, overridden by {}", cell(file)),
-            (file, _) => format!("{} (read-only)", cell(file)),
-        };
-        [name_cell(user.name), source]
-    };
-    let rows: Vec<_> = users.into_iter().map(row).collect();
-    format_table(["USER", "SOURCE"], &rows)
 }

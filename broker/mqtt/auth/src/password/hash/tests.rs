@@ -187,15 +187,23 @@ fn errors_give_a_solution_and_hide_the_hash() {
         ("", "hash is missing"),
         ("secret", "not hashed"),
         ("se$cret", "not hashed"),
-        (
-            "$1$secret$secret",
-            "does not begin with $argon2id$, $7$, $6$ or $2b$",
-        ),
+        ("$9$secret$secret", "not supported, only $argon2id$, $2b$"),
+        ("$1$secret$secret", "crypt's MD5"),
+        ("$5$secret$secret", "crypt's SHA-256"),
+        ("$6$rounds=9000$secret$secret", "crypt's SHA-512"),
+        ("$y$j9T$secret$secret", "yescrypt"),
+        ("$apr1$secret$secret", "Apache's MD5"),
+        ("pbkdf2_sha256$600000$secret$secret", "Django"),
+        ("argon2$argon2id$v=19$m=8,t=1,p=1$secret$secret", "Django"),
+        ("bcrypt_sha256$$2b$12$secret", "Django"),
+        ("PBKDF2$sha512$100000$secret$secret", "mosquitto-go-auth"),
+        ("{SSHA}secret", "LDAP"),
+        ("5ebe2294ecd0e0f08eab7690d2a6ee69", "hexadecimal digest"),
         ("$2b$12$secret", "not a bcrypt hash"),
         ("$2b$16$secret", "bcrypt cost is not a number from 1 to 15"),
         ("$2b$12$secret$secret", "missing or extra fields"),
-        ("$argon2i$v=19$m=256,t=1,p=1$secret$secret", "only argon2id"),
-        ("$argon2d$secret", "only argon2id"),
+        ("$argon2i$v=19$m=256,t=1,p=1$secret$secret", "argon2i or"),
+        ("$argon2d$secret", "argon2d is not supported"),
         (
             "$argon2id$m=256,t=1,p=1$secret$secret",
             "only argon2id version 19",
@@ -218,5 +226,18 @@ fn errors_give_a_solution_and_hide_the_hash() {
         assert!(error.contains(part), "{text}: {error}");
         assert!(error.contains("dunlin passwd"), "{text}: {error}");
         assert!(!error.contains("sec"), "{text}: {error}");
+    }
+}
+
+#[test]
+fn hashes_of_openssl_are_told_from_those_of_mosquitto() {
+    // Output of `openssl passwd -6`. The second has only characters that base64 has too.
+    for text in [
+        "$6$wLk1gurwYaD41SVt$O/xPic4ecFKDlWd/bnrPKMcKldSTjxtkfb5hZhPxwfSdm9LlswUrb3vsQkvMDhz9uUNRPc2vhVTrTyE3JNz.R1",
+        "$6$AZqCrw3szjbxHaAi$8eqZxCCZ1o3DWwSNAKjtJxVXKZo8xxDLrJRpONwC4rxdSRJLW/zT075ikTXcGnd96iYwIMJ2hOA6orvAcihuy1",
+    ] {
+        let error = PasswordHash::parse(text).expect_err(text).to_string();
+        assert!(error.contains("`openssl passwd -6`"), "{error}");
+        assert!(!error.contains(&text[3..10]), "{error}");
     }
 }

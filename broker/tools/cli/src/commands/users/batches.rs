@@ -101,7 +101,7 @@ impl<'a> Batches<'a> {
             set_progress(&progress, done as u64, total as u64)
         })?;
         drop(progress);
-        let (body, generated) = request_body(rows.iter())?;
+        let (body, generated) = request_body(self.options, rows.iter())?;
         let request = self.import_request(true).body(&body);
         let commit = || self.api.change(request).map(|answer| answer.json);
         match generated {
@@ -134,7 +134,7 @@ impl<'a> Batches<'a> {
                         total as u64,
                     );
                 })?;
-                let (body, generated) = request_body(batch.iter())?;
+                let (body, generated) = request_body(self.options, batch.iter())?;
                 // No user may get a password that was not saved.
                 if let Some(table) = generated {
                     progress.suspend(|| output.write(table_piece(&table, !has_saved_passwords)))?;
@@ -167,7 +167,7 @@ impl<'a> Batches<'a> {
         request: ApiRequest<UserRecords, ImportPlan>,
         rows: impl Iterator<Item = &'r Row>,
     ) -> Result<ImportPlan> {
-        let (body, _) = request_body(rows)?;
+        let (body, _) = request_body(self.options, rows)?;
         self.api.call(request.body(&body))
     }
 
@@ -182,7 +182,7 @@ impl<'a> Batches<'a> {
 }
 
 pub fn has_changes(counts: &ImportCounts) -> bool {
-    counts.created + counts.replaced + counts.rules.unwrap_or(0) > 0
+    counts.created + counts.replaced + counts.updated.unwrap_or(0) + counts.rules.unwrap_or(0) > 0
 }
 
 /// Returns a note about the time for hashing the passwords, if that is long.
@@ -257,7 +257,10 @@ fn hash(secret: &mut Secret) -> Result<(), HashError> {
 /// Returns the body of an import request, and a CSV table of the random passwords that it has generated for all rows
 /// without a hash. The command also calls this to have the broker check the users before the slow hashing of their
 /// passwords. For that check, generated passwords stand in for the real ones.
-fn request_body<'a>(rows: impl Iterator<Item = &'a Row>) -> Result<(UserRecords, Option<String>)> {
+fn request_body<'a>(
+    options: &UserImportOptions,
+    rows: impl Iterator<Item = &'a Row>,
+) -> Result<(UserRecords, Option<String>)> {
     let (mut users, mut passwords) = (Vec::new(), Vec::new());
     for row in rows {
         let password_hash = if let Secret::Hash(hash) = &row.secret {
@@ -267,9 +270,15 @@ fn request_body<'a>(rows: impl Iterator<Item = &'a Row>) -> Result<(UserRecords,
             passwords.push((&*row.name, generated.password));
             generated.hash
         };
+        let profile = row.profile.as_deref().cloned().unwrap_or_default();
         users.push(UserRecord {
             name: row.name.clone(),
-            password_hash,
+            password_hash: Some(password_hash),
+            generate: false,
+            attributes: profile.attributes,
+            expires_at: profile.expires_at,
+            created_at: profile.created_at,
+            changed_at: profile.changed_at,
             is_superuser: row.is_superuser,
         });
     }
@@ -277,13 +286,20 @@ fn request_body<'a>(rows: impl Iterator<Item = &'a Row>) -> Result<(UserRecords,
         .iter()
         .map(|(name, password)| [*name, password.as_str()]);
     let table = (!passwords.is_empty()).then(|| csv::format(["name", "password"], table));
-    Ok((UserRecords { users }, table))
+    let records = UserRecords {
+        users,
+        keep_old_seconds: options.keep_old,
+    };
+    Ok((records, table))
 }
 
 fn add_counts(sum: &mut ImportCounts, counts: &ImportCounts) {
     sum.created += counts.created;
     sum.replaced += counts.replaced;
     sum.unchanged += counts.unchanged;
+    if let Some(updated) = counts.updated {
+        *sum.updated.get_or_insert(0) += updated;
+    }
     if let Some(rules) = counts.rules {
         *sum.rules.get_or_insert(0) += rules;
     }

@@ -37,6 +37,10 @@ pub struct Record {
 }
 
 impl Cell {
+    pub fn is_filled(&self) -> bool {
+        !self.text.trim().is_empty()
+    }
+
     /// Returns whether the cell looks like a missing value in the export of a database.
     pub fn is_null(&self) -> bool {
         !self.is_quoted && is_null_marker(self.text.trim())
@@ -173,7 +177,7 @@ fn format_cell(text: &str) -> String {
 }
 
 /// Returns whether a text looks like a formula, or like an escaped one.
-fn needs_escape(text: &str) -> bool {
+pub fn needs_escape(text: &str) -> bool {
     text.trim_start_matches('\'').starts_with(FORMULA_STARTS)
 }
 

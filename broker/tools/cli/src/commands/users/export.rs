@@ -1,17 +1,26 @@
 //! `dunlin users export`: writes the managed users in the format that `dunlin users import` reads.
 
 use dunlin_api::access::{Access, STATUS, USERS, Users};
-use dunlin_api::user_transfer::{EXPORT, ExportedUsers};
+use dunlin_api::user_transfer::{EXPORT, ExportedUsers, UserRecord};
 use serde_json::{Value, json};
 
-use super::csv;
 use super::parts::{Part, for_each_part, table_piece};
 use super::secrets::SecretOutput;
+use super::{csv, dates};
 use crate::arguments::UserExportOptions;
 use crate::commands::api_client::ApiClient;
 use crate::commands::output::{count, parse, print};
 use crate::commands::progress::{progress_bar, set_progress};
 use crate::error::Result;
+
+const HEADINGS: [&str; 6] = [
+    "name",
+    "password_hash",
+    "attributes",
+    "expires_at",
+    "created_at",
+    "changed_at",
+];
 
 /// Runs `dunlin users export`.
 ///
@@ -77,8 +86,26 @@ fn format_part(options: &UserExportOptions, part: &Part) -> Result<String> {
         csv::format(["name"], users.iter().map(|user| [&*user.name]))
     } else {
         let ExportedUsers { users, .. } = parse(&part.answer)?;
-        let rows = users.iter().map(|user| [&*user.name, &*user.password_hash]);
-        csv::format(["name", "password_hash"], rows)
+        let rows = Vec::from_iter(users.into_iter().map(row));
+        csv::format(
+            HEADINGS,
+            rows.iter().map(|row| row.each_ref().map(String::as_str)),
+        )
     };
     Ok(table_piece(&table, part.is_first).into())
+}
+
+/// Returns the cells for [`HEADINGS`]. The attributes share one cell, because their names are unknown when the header is
+/// written.
+fn row(user: UserRecord) -> [String; 6] {
+    let date = |date: Option<u64>| date.map(dates::format).unwrap_or_default();
+    let attributes = user.attributes.map(|all| json!(all).to_string());
+    [
+        user.name,
+        user.password_hash.unwrap_or_default(),
+        attributes.unwrap_or_default(),
+        date(user.expires_at.flatten()),
+        date(user.created_at),
+        date(user.changed_at),
+    ]
 }

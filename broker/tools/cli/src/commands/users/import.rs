@@ -74,7 +74,11 @@ pub fn import(options: &UserImportOptions) -> Result<()> {
     report(&describe_change(change, answer, &done)?)
 }
 
-fn read(path: &Path, encoding: &'static Encoding) -> Result<String> {
+/// Reads a file of users, or standard input for `-`. All line breaks become `\n`.
+///
+/// # Errors
+/// The file cannot be read, is too large, or has another encoding.
+pub fn read(path: &Path, encoding: &'static Encoding) -> Result<String> {
     let input = if path == Path::new("-") {
         standard_input()?
     } else {
@@ -159,7 +163,8 @@ fn compare_with_broker(
             "an import needs a token with the role admin or users, but this one has the role {role}"
         );
     }
-    if sheet.rows.iter().any(|row| row.tenant.is_some()) {
+    // The role `users` can't list tenants. The broker refuses users outside the tenant of such a token.
+    if role == "admin" && sheet.rows.iter().any(|row| row.tenant.is_some()) {
         let Tenants { mut tenants, .. } = batches.api.call(LIST)?;
         tenants.retain(|tenant| tenant.configured);
         sheet.check_tenants(&tenants.into_iter().map(|tenant| tenant.name).collect());
@@ -193,7 +198,8 @@ fn compare_with_broker(
                 );
                 sheet.errors.add(row.line, column, text);
             } else if existing.contains(&row.name) && !options.replace {
-                let text = "the user exists already; add --replace to change its password, or --skip-existing";
+                let text =
+                    "the user exists already; add --replace to change it, or --skip-existing";
                 sheet.errors.add(row.line, column, text);
             }
         }
@@ -230,6 +236,10 @@ fn describe_counts(counts: &ImportCounts, skipped: usize, verb: &str) -> String 
     let mut text = format!("{} {verb}", count(counts.created, "user"));
     for (number, what) in [
         (counts.replaced, "given a new password"),
+        (
+            counts.updated.unwrap_or(0),
+            "given other attributes or another expiry",
+        ),
         (counts.unchanged, "unchanged"),
         (skipped, "skipped"),
     ] {

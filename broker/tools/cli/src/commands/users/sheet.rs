@@ -3,22 +3,24 @@
 mod emqx;
 mod header;
 mod json;
+mod profile;
 mod rows;
 mod secret;
 mod tenants;
 
 use std::collections::HashMap;
 
-use dunlin_auth::is_invisible;
+use dunlin_auth::{PasswordHash, is_invisible};
 use dunlin_catalog::edit::{MAX_USERS, check_hash, check_user_name};
 use dunlin_text::decode::decode;
 use dunlin_topic::tenant;
 
 pub use self::emqx::Algorithm;
 use self::header::{Header, declared_separator};
+use self::profile::Profile;
 use self::rows::too_many_rows;
 pub use self::secret::Secret;
-use self::secret::{hash, is_digest, password, suggest_options};
+use self::secret::{hash, password, suggest_options};
 use super::csv::{Cell, Record, Records, unescape_formula};
 use super::problems::{Column, Places, Problems};
 use crate::arguments::EmqxHashOptions;
@@ -55,6 +57,15 @@ pub struct Row {
     pub tenant: Option<String>,
     pub secret: Secret,
     pub is_superuser: bool,
+    /// Boxed, because most large files have no columns for it.
+    pub profile: Option<Box<Profile>>,
+}
+
+/// What a command needs from a file.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Import,
+    Names,
 }
 
 impl Row {
@@ -73,6 +84,22 @@ impl Sheet {
     /// # Errors
     /// The file is no table of users, or has too many rows or columns.
     pub fn parse(text: &str, algorithm: Option<Algorithm>) -> Result<Sheet> {
+        Sheet::parse_for(Purpose::Import, text, algorithm)
+    }
+
+    /// Like [`parse`](Self::parse), but reads only the names, and also takes a list of them without a header.
+    ///
+    /// # Errors
+    /// The file is no list or table of users, or has too many rows or columns.
+    pub fn parse_names(text: &str) -> Result<Sheet> {
+        Sheet::parse_for(Purpose::Names, text, None)
+    }
+
+    fn parse_for(purpose: Purpose, text: &str, algorithm: Option<Algorithm>) -> Result<Sheet> {
+        let needed = |header: Header| match purpose {
+            Purpose::Import => header,
+            Purpose::Names => header.only_names(),
+        };
         // DOS programs end text files with Ctrl-Z (U+001A).
         let text = text.trim_end_matches('\u{1A}');
         let mut notes = Vec::new();
@@ -82,9 +109,14 @@ impl Sheet {
                 ignored_columns(&table.header)
                     .map(|(_, name)| format!("ignoring the field {name:?}")),
             );
-            return Sheet::read(table.header, table.records, table.places, notes, algorithm);
+            let header = needed(table.header);
+            return Sheet::read(header, table.records, table.places, notes, algorithm);
         }
-        let (header, separator) = Header::find(text)?;
+        let list = match purpose {
+            Purpose::Import => None,
+            Purpose::Names => Header::of_list(text),
+        };
+        let (header, separator) = list.map_or_else(|| Header::find(text), Ok)?;
         let line = header.record.line;
         if has_too_many_rows(text, separator, line) {
             return Err(too_many_rows());
@@ -97,7 +129,7 @@ impl Sheet {
         let ignored = ignored_columns(&header);
         notes.extend(ignored.map(|(number, name)| format!("ignoring column {number} ({name:?})")));
         Sheet::read(
-            header,
+            needed(header),
             Records::new(text, separator).map(Ok),
             Places::Cells,
             notes,
@@ -130,7 +162,7 @@ impl Sheet {
         for record in records {
             let record = record?;
             record.check_width().map_err(Error::new)?;
-            if record.line < header_line || !record.cells.iter().any(is_filled) {
+            if record.line < header_line || !record.cells.iter().any(Cell::is_filled) {
                 continue;
             }
             if !sheet.check_cells(&record)
@@ -141,6 +173,8 @@ impl Sheet {
             }
             let (line, secret) = (record.line, sheet.secret(&record));
             let is_superuser = sheet.is_superuser(&record);
+            let columns = &sheet.header.profile;
+            let profile = profile::read(columns, &record, &mut sheet.errors, &mut sheet.warnings);
             let Some((name, tenant)) = sheet.name(&record) else {
                 continue;
             };
@@ -152,8 +186,9 @@ impl Sheet {
                     tenant,
                     secret,
                     is_superuser,
+                    profile,
                 });
-            } else {
+            } else if !sheet.header.has_only_names {
                 let first = places.describe(&[first]);
                 let text = format!("the user is also in {first}; keep only one row");
                 sheet.errors.add(line, sheet.header.name, text);
@@ -178,10 +213,11 @@ impl Sheet {
         let mut is_valid = true;
         for (index, cell) in record.cells.iter().enumerate() {
             let column = self.header.column(index);
-            let may_be_null = [self.header.salt, self.header.superuser].contains(&Some(column));
+            let may_be_null = [self.header.salt, self.header.superuser].contains(&Some(column))
+                || self.header.profile.iter().any(|other| other == column);
             let text = if cell.is_malformed {
                 "the quotes don't match; end the cell with a quote, and double the quotes inside it"
-            } else if index >= self.header.record.cells.len() && is_filled(cell) && is_valid {
+            } else if index >= self.header.record.cells.len() && cell.is_filled() && is_valid {
                 "the row has more cells than the header; put quotes around cells that contain the separator"
             } else if record.cells.len() == 1 && self.header.record.cells.len() > 1 {
                 // With `--generate`, a footer or a row with another separator would become a user.
@@ -270,7 +306,7 @@ impl Sheet {
         };
         if let Ok(Secret::Password(text)) = &secret {
             self.warn_of_invisible(record.line, column, text);
-            if is_digest(text) {
+            if PasswordHash::is_bare_digest(text) {
                 let text = "looks like a hexadecimal hash, but becomes the password; check that the client sends this text";
                 self.warnings.add(record.line, column, text);
             }
@@ -319,7 +355,7 @@ impl Sheet {
             // A value in the `salt` column isn't enough: EMQX also exports one for bcrypt hashes, which contain their
             // salt. So the cell is only a bare digest if it doesn't parse as a complete hash.
             Some((_, salt)) if !salt.is_null() => check_hash(text).is_err(),
-            _ => self.header.salt.is_some() && is_digest(text),
+            _ => self.header.salt.is_some() && PasswordHash::is_bare_digest(text),
         }
     }
 
@@ -352,7 +388,7 @@ pub fn parse_users(
 fn ignored_columns(header: &Header) -> impl Iterator<Item = (usize, &str)> {
     let cells = header.record.cells.iter().enumerate();
     let ignored = cells.filter(|(index, cell)| {
-        header.column(*index).heading.is_none() && is_filled(cell) && !cell.is_malformed
+        header.column(*index).heading.is_none() && cell.is_filled() && !cell.is_malformed
     });
     ignored.map(|(index, cell)| (index + 1, cell.text.as_str()))
 }
@@ -382,7 +418,12 @@ fn is_mangled_by_spreadsheet(text: &str) -> bool {
 }
 
 fn non_empty_cell(record: &Record, column: Option<Column>) -> Option<(Column, &Cell)> {
-    column.zip(record.cells.get(column?.index).filter(|it| is_filled(it)))
+    column.zip(
+        record
+            .cells
+            .get(column?.index)
+            .filter(|cell| cell.is_filled()),
+    )
 }
 
 /// Returns whether a CSV text has more than [`MAX_USERS`] rows below its header. Keeps none of them in memory.
@@ -391,13 +432,10 @@ fn has_too_many_rows(text: &str, separator: u8, header_line: usize) -> bool {
     if text.lines().nth(MAX_USERS).is_none() {
         return false;
     }
-    let is_row = |record: &Record| record.line > header_line && record.cells.iter().any(is_filled);
+    let is_row =
+        |record: &Record| record.line > header_line && record.cells.iter().any(Cell::is_filled);
     let mut rows = Records::new(text, separator).filter(is_row);
     rows.nth(MAX_USERS).is_some()
-}
-
-fn is_filled(cell: &Cell) -> bool {
-    !cell.text.trim().is_empty()
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Finds the header of a table of users, and with it the separator.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-use crate::commands::users::csv::{Record, Records};
+use crate::commands::users::csv::{Cell, Record, Records};
 use crate::commands::users::problems::Column;
-use crate::error::{Context, Error, Result, format_err};
+use crate::error::{Context, Error, Result, bail, format_err};
 
 /// Separators that are recognized without a line `sep=`.
 const SEPARATORS: [u8; 4] = *b",;\t|";
@@ -44,6 +45,13 @@ const TENANT: &[&str] = &[
     "mountpoint",
 ];
 
+const ATTRIBUTES: &[&str] = &["attributes"];
+const EXPIRES_AT: &[&str] = &["expiresat", "expires"];
+const CREATED_AT: &[&str] = &["createdat"];
+const CHANGED_AT: &[&str] = &["changedat"];
+/// Beginnings of the heading of a column with one attribute, before its name.
+const ATTRIBUTE_PREFIXES: [&str; 2] = ["attribute.", "attributes."];
+
 /// Row with the headings, and the meaning of its columns.
 pub struct Header {
     pub record: Record,
@@ -53,6 +61,35 @@ pub struct Header {
     pub tenant: Option<Column>,
     pub salt: Option<Column>,
     pub superuser: Option<Column>,
+    pub profile: ProfileColumns,
+    /// Whether the file only names users, which it may then repeat.
+    pub has_only_names: bool,
+}
+
+/// Columns with the attributes and dates of users.
+#[derive(Default)]
+pub struct ProfileColumns {
+    /// Column with a JSON object.
+    pub attributes: Option<Column>,
+    /// Columns `attribute.NAME` by the name of their attribute.
+    pub single_attributes: BTreeMap<String, Column>,
+    pub expires_at: Option<Column>,
+    pub created_at: Option<Column>,
+    pub changed_at: Option<Column>,
+}
+
+impl ProfileColumns {
+    /// Returns the columns that the file has.
+    pub fn iter(&self) -> impl Iterator<Item = Column> {
+        let fixed = [
+            self.attributes,
+            self.expires_at,
+            self.created_at,
+            self.changed_at,
+        ];
+        let single = self.single_attributes.values().copied();
+        fixed.into_iter().flatten().chain(single)
+    }
 }
 
 impl Header {
@@ -73,6 +110,48 @@ impl Header {
             best.context("is empty; start it with the line `name,password`")?;
         record.check_width().map_err(Error::new)?;
         Ok((Header::new(record)?, separator))
+    }
+
+    /// Returns a header and the separator for a plain list of names, or `None` if the text is a table with a header.
+    pub fn of_list(text: &str) -> Option<(Header, u8)> {
+        let declared = declared_separator(text);
+        let line = usize::from(declared.is_some());
+        let first_row = |separator: u8| {
+            let mut rows = Records::new(text, separator);
+            rows.find(|row| row.line > line && row.cells.iter().any(Cell::is_filled))
+        };
+        let is_used = |separator: &u8| first_row(*separator).is_some_and(|row| row.cells.len() > 1);
+        let separator = declared.or_else(|| SEPARATORS.into_iter().find(is_used));
+        let separator = separator.unwrap_or(b',');
+        if let Some(first) = first_row(separator) {
+            // A single heading further down is the name of a user, such as `user`.
+            let is_header = |(header, _): (Header, u8)| {
+                header.record.line == first.line || filled_cells(&header.record) > 1
+            };
+            if filled_cells(&first) > 1 || Header::find(text).is_ok_and(is_header) {
+                return None;
+            }
+        }
+        let heading = Cell {
+            text: "name".into(),
+            ..Cell::default()
+        };
+        let cells = vec![heading];
+        Some((Header::new(Record { line, cells }).ok()?, separator))
+    }
+
+    /// Forgets all columns that are not part of the name.
+    #[must_use]
+    pub fn only_names(self) -> Header {
+        Header {
+            password: None,
+            hash: None,
+            salt: None,
+            superuser: None,
+            profile: ProfileColumns::default(),
+            has_only_names: true,
+            ..self
+        }
     }
 
     /// Finds the meaning of the headings in a row.
@@ -113,6 +192,14 @@ impl Header {
             tenant: column("tenant", TENANT)?,
             salt: column("salt", SALT)?,
             superuser: column("is_superuser", SUPERUSER)?,
+            profile: ProfileColumns {
+                attributes: column("attributes", ATTRIBUTES)?,
+                single_attributes: single_attributes(&record)?,
+                expires_at: column("expires_at", EXPIRES_AT)?,
+                created_at: column("created_at", CREATED_AT)?,
+                changed_at: column("changed_at", CHANGED_AT)?,
+            },
+            has_only_names: false,
             record,
         })
     }
@@ -132,7 +219,8 @@ impl Header {
             self.salt,
             self.superuser,
         ];
-        let found = used.into_iter().flatten().find(|it| it.index == index);
+        let mut used = used.into_iter().flatten().chain(self.profile.iter());
+        let found = used.find(|column| column.index == index);
         found.unwrap_or(Column {
             index,
             heading: None,
@@ -163,6 +251,30 @@ pub fn declared_separator(text: &str) -> Option<u8> {
     let line = text.lines().next()?.trim_matches('"').to_ascii_lowercase();
     let separator = line.strip_prefix("sep=")?.bytes().next();
     separator.filter(|it| it.is_ascii_punctuation() || *it == b'\t')
+}
+
+fn filled_cells(row: &Record) -> usize {
+    row.cells.iter().filter(|cell| cell.is_filled()).count()
+}
+
+/// Finds the columns `attribute.NAME`.
+fn single_attributes(row: &Record) -> Result<BTreeMap<String, Column>> {
+    let mut columns = BTreeMap::new();
+    for (index, cell) in row.cells.iter().enumerate() {
+        let name = ATTRIBUTE_PREFIXES.iter().find_map(|prefix| {
+            let (start, name) = cell.text.trim().split_at_checked(prefix.len())?;
+            start.eq_ignore_ascii_case(prefix).then_some(name)
+        });
+        let heading = Some("attribute");
+        if let Some(name) = name
+            && columns
+                .insert(name.to_owned(), Column { index, heading })
+                .is_some()
+        {
+            bail!("two columns have the attribute {name:?}; rename or delete one");
+        }
+    }
+    Ok(columns)
 }
 
 fn matching_columns(row: &Record, spellings: &[&str]) -> Vec<usize> {

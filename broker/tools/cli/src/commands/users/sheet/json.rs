@@ -8,7 +8,7 @@ use serde_json::{Deserializer, Map, Value};
 
 use super::header::{Header, NO_LINE};
 use super::rows::too_many_rows;
-use crate::commands::users::csv::{Cell, Record};
+use crate::commands::users::csv::{Cell, Record, needs_escape};
 use crate::commands::users::problems::Places;
 use crate::error::{Context, Result, bail, format_err};
 
@@ -74,6 +74,10 @@ pub fn parse(text: &str) -> Result<Table<'_>> {
             );
         }
     }
+    // A list or export without users has no fields, but is valid.
+    if users.is_empty() {
+        fields.insert("name".into());
+    }
     let header = Header::new(Record {
         line: NO_LINE,
         cells: fields.iter().map(|field| cell(field.as_str())).collect(),
@@ -87,6 +91,10 @@ pub fn parse(text: &str) -> Result<Table<'_>> {
     let is_used = |index: usize| header.column(index).heading.is_some();
     let used = Vec::from_iter((0..fields.len()).map(is_used));
     let flag_index = header.superuser.map(|column| column.index);
+    let object_index = header.profile.attributes.map(|column| column.index);
+    // Readers remove an apostrophe before a formula from these columns, but JSON has no such escapes.
+    let attributes = header.profile.single_attributes.values();
+    let escaped = Vec::from_iter(attributes.chain([&header.name]).map(|column| column.index));
     let record = move |(line, user): (usize, &str)| -> Result<Record> {
         let user = parse_user(user)?;
         let mut cells = Vec::new();
@@ -94,8 +102,14 @@ pub fn parse(text: &str) -> Result<Table<'_>> {
             let is_used = used[index];
             let is_flag = flag_index == Some(index);
             cells.push(match user.get(field) {
+                Some(Value::String(text)) if escaped.contains(&index) && needs_escape(text) => {
+                    cell(&format!("'{text}"))
+                }
                 Some(Value::String(text)) => cell(text),
                 Some(Value::Bool(flag)) if is_flag => cell(&flag.to_string()),
+                Some(object @ Value::Object(_)) if object_index == Some(index) => {
+                    cell(&object.to_string())
+                }
                 // Other numbers would not keep their spelling.
                 Some(Value::Number(number)) if number.is_u64() => cell(&number.to_string()),
                 Some(value) if is_used && !value.is_null() => bail!(

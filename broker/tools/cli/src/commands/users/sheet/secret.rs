@@ -1,16 +1,13 @@
 //! Tells passwords from hashes.
 
+use dunlin_auth::PasswordHash;
 use dunlin_catalog::edit::{MAX_PASSWORD_BYTES, check_hash};
 
 use crate::commands::users::csv::Cell;
 use crate::error::{Result, bail, format_err};
 
-/// Numbers of hexadecimal digits of MD5, SHA-1 and SHA-2.
-const DIGEST_LENGTHS: [usize; 6] = [32, 40, 56, 64, 96, 128];
-
-/// Beginnings of the hashes of crypt, mosquitto-go-auth, Django, LDAP and PostgreSQL.
-const HASH_PREFIXES: &str = "$1$ $2a$ $2b$ $2y$ $5$ $6$ $7$ $y$ $apr1$ $argon2 $emqx$ $pbkdf2 $scrypt$ \
-    PBKDF2$ pbkdf2_sha {SHA} {SSHA} SCRAM-SHA-256$";
+/// Beginnings of the supported hashes. A text with one of them is no password, even if the rest is damaged.
+const HASH_PREFIXES: [&str; 7] = ["$2a$", "$2b$", "$2y$", "$6$", "$7$", "$argon2", "$emqx$"];
 
 /// Password or hash of a row.
 #[derive(PartialEq, Eq)]
@@ -43,12 +40,9 @@ pub fn password(cell: &Cell, is_padded: bool) -> Result<Secret> {
         Err(format_err!(
             "this is a hash; move it to a column `password_hash`"
         ))
-    } else if HASH_PREFIXES
-        .split(' ')
-        .any(|prefix| text.starts_with(prefix))
-    {
+    } else if let Some(format) = unusable_format(text) {
         Err(format_err!(
-            "this is an unsupported hash; enter the password, or empty the cell and add --generate"
+            "this is an unsupported hash: {format}; enter the password, or empty the cell and add --generate"
         ))
     } else {
         Ok(Secret::Password(text.into()))
@@ -57,7 +51,7 @@ pub fn password(cell: &Cell, is_padded: bool) -> Result<Secret> {
 
 /// Reads a cell of the column `password_hash`.
 pub fn hash(text: &str) -> Result<Secret> {
-    if !text.starts_with('$') {
+    if !text.starts_with('$') && PasswordHash::foreign_format(text).is_none() {
         bail!(
             "only hashes that begin with $argon2id$, $7$, $6$, $2b$ or $emqx$ name their algorithm; {}",
             suggest_options(text)
@@ -95,7 +89,9 @@ pub fn is_hexadecimal(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Returns whether a text looks like a hexadecimal hash. It may also be a random token.
-pub fn is_digest(text: &str) -> bool {
-    DIGEST_LENGTHS.contains(&text.len()) && is_hexadecimal(text)
+/// Names the format of a text that is no valid hash, but begins like a hash.
+fn unusable_format(text: &str) -> Option<&'static str> {
+    let is_damaged = HASH_PREFIXES.iter().any(|prefix| text.starts_with(prefix));
+    PasswordHash::foreign_format(text)
+        .or(is_damaged.then_some("a known format with invalid fields"))
 }

@@ -150,6 +150,78 @@ fn refuses_other_files() {
     }
 }
 
+#[test]
+fn attributes_and_dates_come_from_columns_or_fields() {
+    let attributes = [("fw", "1.2"), ("site", "a,b")];
+    let attributes = attributes.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let full = Profile {
+        attributes: Some(attributes.into()),
+        expires_at: Some(Some(1_893_456_000_000)),
+        ..Profile::default()
+    };
+    let empty = Profile {
+        attributes: Some([].into()),
+        expires_at: Some(None),
+        ..Profile::default()
+    };
+    for text in [
+        "name,attribute.fw,Attributes.site,Expires At\na,1.2,\"a,b\",2030-01-01\nb,NULL,,NULL",
+        "name;attributes;attribute.fw;expires\na;{\"site\": \"a,b\"};1.2;1893456000000\nb;;;",
+        r#"[{"name": "a", "attributes": {"fw": "1.2", "site": "a,b"}, "expires_at": 1893456000000}, {"name": "b"}]"#,
+    ] {
+        let sheet = Sheet::parse(text, None).expect("a table");
+        assert_eq!(sheet.errors.messages(), [""; 0], "{text}");
+        assert_eq!(sheet.notes, [""; 0], "{text}");
+        let profiles = Vec::from_iter(sheet.rows.iter().map(|row| row.profile.as_deref()));
+        assert_eq!(profiles, [Some(&full), Some(&empty)], "{text}");
+    }
+}
+
+#[test]
+fn an_unreadable_expiry_is_an_error_but_not_a_date_of_creation() {
+    let text = "name,expires_at,created_at,attributes\na,1893456000,,\nb,,1.2.2020,\nc,,,fw=1\nd,,,{\"$x\":\"1\"}";
+    let sheet = Sheet::parse(text, None).expect("a table");
+    let errors = sheet.errors.messages();
+    let expected = [
+        "(expires_at): enter",
+        "(attributes): enter",
+        "(attributes): a name",
+    ];
+    assert_eq!(errors.len(), expected.len(), "{errors:#?}");
+    for (message, part) in errors.iter().zip(expected) {
+        assert!(message.contains(part), "{message}");
+    }
+    assert_eq!(sheet.warnings.messages().len(), 1);
+}
+
+#[test]
+fn names_to_delete_come_from_a_list_or_any_file_of_users() {
+    let names = |text: &str| {
+        let sheet = Sheet::parse_names(&decode(text.as_bytes()).expect("text")).ok()?;
+        let is_valid = sheet.errors.messages().is_empty();
+        is_valid.then(|| Vec::from_iter(sheet.rows.into_iter().map(|row| row.name)).join(" "))
+    };
+    for text in [
+        "zoë\nuser",
+        "\u{FEFF}\r\nzoë\r\n\r\n user \r\nzoë\r\n",
+        "zoë;\r;\r\"user\";\r\u{1A}",
+        "sep=;\nzoë\nuser\n",
+        "Name\nzoë\nuser\n",
+        "Retired\nhash\tusername\ndamaged\tzoë\nNULL\tuser\n",
+        r#"{"users": [{"name": "zoë", "attributes": {}, "managed": true}, {"name": "user"}]}"#,
+    ] {
+        assert_eq!(names(text).as_deref(), Some("zoë user"), "{text:?}");
+    }
+    assert_eq!(names("name,tenant\na,x\na,").as_deref(), Some("a@x a"));
+    for empty in ["\n", r#"{"users": [], "total": 0}"#] {
+        assert_eq!(names(empty).as_deref(), Some(""), "{empty:?}");
+    }
+    // Without a header, a second cell may be a password or a tenant.
+    for text in ["ada,secret\n", "ada\nbob,north\n"] {
+        assert_eq!(names(text), None, "{text:?}");
+    }
+}
+
 proptest! {
     #[test]
     fn exported_names_are_no_formulas_and_return_unchanged(name in "([-=+@＝'\",; é#\u{FEFF}]|1E\\+1|name|hash|NULL){1,5}") {

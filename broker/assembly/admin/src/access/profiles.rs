@@ -1,0 +1,77 @@
+//! Converts the attributes, dates and overlaps of users between the API and the catalog.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use dunlin_api::access::User;
+use dunlin_catalog::Catalog;
+use dunlin_catalog::profiles::{Expiry, ProfileChange};
+use dunlin_text::timestamps::unix_millis;
+
+use crate::context::Admin;
+
+pub fn now_ms() -> u64 {
+    unix_millis(SystemTime::now())
+}
+
+/// Returns a managed user as the API shows it.
+pub fn describe(catalog: &Catalog, name: &str) -> User {
+    let profile = catalog.profile(name);
+    let now = now_ms();
+    User {
+        name: name.into(),
+        managed: true,
+        attributes: Some(profile.attributes.to_map()),
+        created_at: profile.created_at,
+        changed_at: profile.changed_at,
+        expires_at: profile.expires_at,
+        expired: Some(profile.is_expired(now)),
+        old_password_ends_at: catalog.old_password(name, now).map(|old| old.until),
+        uses_old_password: Some(catalog.uses_old_password(name)),
+        ..User::default()
+    }
+}
+
+/// Returns the change that gives a user exactly these attributes and this expiry. `None` keeps what the user has.
+pub fn replacement(
+    attributes: Option<BTreeMap<String, String>>,
+    expires_at: Option<Option<u64>>,
+) -> ProfileChange {
+    let replaces_attributes = attributes.is_some();
+    let pairs = attributes.into_iter().flatten();
+    let attributes = pairs.map(|(name, value)| (name, Some(value))).collect();
+    ProfileChange {
+        replaces_attributes,
+        ..patch(attributes, expires_at)
+    }
+}
+
+/// Returns the change that keeps the attributes which it doesn't name.
+pub fn patch(
+    attributes: BTreeMap<String, Option<String>>,
+    expires_at: Option<Option<u64>>,
+) -> ProfileChange {
+    let expiry = match expires_at {
+        None => Expiry::Unchanged,
+        Some(None) => Expiry::Never,
+        Some(Some(date)) => Expiry::At(date),
+    };
+    ProfileChange {
+        attributes,
+        expiry,
+        ..ProfileChange::default()
+    }
+}
+
+/// Returns the overlap that a request asks for.
+pub fn overlap(keep_old_seconds: Option<u32>) -> Option<Duration> {
+    let seconds = keep_old_seconds.filter(|seconds| *seconds > 0)?;
+    Some(Duration::from_secs(seconds.into()))
+}
+
+/// Prepares a change of passwords. An overlap keeps the password that is in use, so the catalog must know which that is.
+pub async fn prepare_overlap(admin: &Admin, overlap: Option<Duration>) {
+    if overlap.is_some() {
+        admin.catalog.record_first_logins().await;
+    }
+}

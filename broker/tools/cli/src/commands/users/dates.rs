@@ -1,0 +1,58 @@
+//! Dates of users in options and files. The API has them in milliseconds since 1970.
+
+use std::time::SystemTime;
+
+use dunlin_api::access::DATES;
+use dunlin_sdk::rfc3339;
+use dunlin_text::durations;
+use dunlin_text::timestamps::{format_utc, unix_millis};
+
+use crate::error::{Context, Result};
+
+/// Parses a date, a time with its zone, or milliseconds since 1970. A date stands for its beginning in UTC.
+pub fn parse(text: &str) -> Option<u64> {
+    let date = text.parse::<u64>().ok().or_else(|| {
+        let time = rfc3339::parse(text).or_else(|| rfc3339::parse(&format!("{text}T00:00:00Z")))?;
+        u64::try_from(time.as_millis()).ok()
+    });
+    date.filter(|date| DATES.contains(date))
+}
+
+/// Formats a date so that [`parse`] returns it unchanged.
+pub fn format(date: u64) -> String {
+    let seconds = format_utc(date).replace(' ', "T");
+    format!("{seconds}.{:03}Z", date % 1_000)
+}
+
+/// Parses the value of `--expires`. Returns `None` for `never`.
+///
+/// # Errors
+/// The text is no duration and no date.
+pub fn parse_expiry(text: &str) -> Result<Option<u64>> {
+    if text == "never" {
+        return Ok(None);
+    }
+    let later = durations::parse(text).and_then(|time| SystemTime::now().checked_add(time));
+    let date = later.map(unix_millis).or_else(|| parse(text));
+    date.filter(|date| DATES.contains(date)).map(Some).context(
+        "--expires: expected a duration such as 90d, a time such as 2030-01-01 or 2030-01-01T12:00:00Z, or never",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dates_return_unchanged_and_ambiguous_ones_are_refused() {
+        for date in [*DATES.start(), 1_893_456_000_007, *DATES.end()] {
+            assert_eq!(parse(&format(date)), Some(date));
+        }
+        for text in ["2030-01-01", "2030-01-01T01:00:00+01:00", "1893456000000"] {
+            assert_eq!(parse(text), Some(1_893_456_000_000), "{text}");
+        }
+        for text in ["1893456000", "2030-01-01T12:00:00", "01/02/2030", "90d", ""] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
+}
