@@ -2,10 +2,15 @@
 
 use std::io::Write;
 
-use dunlin_codec::{Connect, ReasonCode, Version};
-use dunlin_testkit::managed::{delete, get, password_of, request, succeed, user};
-use dunlin_testkit::{Client, Daemon, LISTENER, Wait};
+use dunlin_codec::{Connect, Property, ReasonCode, Version};
+use dunlin_testkit::managed::{
+    delete, get, log_in, log_in_with, password_of, request, resume_with_will, succeed, user,
+};
+use dunlin_testkit::{Client, Daemon, LISTENER, Wait, properties};
 use serde_json::{Value, json};
+
+use crate::commands::dunlin;
+use crate::deleted_users::reload;
 
 const FILE: &str = "dunlin-data/bans.json";
 
@@ -92,6 +97,127 @@ fn a_banned_user_is_disconnected_and_others_are_not() {
         !document(&daemon).contains("user/ada")
     });
     assert_eq!(daemon.ask(&as_user("other", "ada")).1, ReasonCode::Success);
+}
+
+fn connect_with_firmware(daemon: &Daemon, client_id: &str, version: &str) -> (Client, ReasonCode) {
+    let firmware = properties(&[Property::UserProperty("fw", version)]);
+    daemon.ask(&Connect {
+        properties: firmware.as_properties(),
+        ..connect(client_id)
+    })
+}
+
+#[test]
+fn a_ban_of_a_firmware_lasts_until_the_update_and_says_if_it_cannot_work() {
+    let mut daemon = Daemon::with("presence.properties = ['fw']\n");
+    let (mut old, _) = connect_with_firmware(&daemon, "old", "1.2");
+    let (mut new, _) = connect_with_firmware(&daemon, "new", "2.0");
+    let post = |query: &str| {
+        request(
+            &daemon,
+            "POST",
+            &format!("bans/matching?{query}"),
+            &json!({}),
+        )
+    };
+    for bad in [
+        "",
+        "&property=model=x",
+        "&address=here",
+        "&user=a&state=away",
+    ] {
+        assert_eq!(post(&format!("confirm=true{bad}")).0, 400, "{bad}");
+    }
+    let (status, preview) = post("property=fw=1.*");
+    assert_eq!((status, &preview["connected"]), (428, &json!(1)));
+    old.ping();
+    assert_eq!(post("property=fw=1.*&confirm=true").0, 200);
+    old.expect_end(ReasonCode::AdministrativeAction);
+    new.ping();
+
+    daemon.crash();
+    daemon.start_again();
+    let reason = |version| connect_with_firmware(&daemon, "later", version).1;
+    assert_eq!(reason("1.3"), ReasonCode::Banned);
+    assert_eq!(reason("2.0"), ReasonCode::Success);
+    assert_eq!(bans(&daemon)[0]["value"], "property=fw=1.*");
+    assert_eq!(bans(&daemon)[0].get("warning"), None);
+
+    daemon.configure(LISTENER);
+    reload(&daemon);
+    daemon.expect_log("bans on CONNECT properties have no effect");
+    let (_, listed) = dunlin(&daemon, &["bans", "list"]);
+    assert!(listed.contains("to presence.properties"), "{listed}");
+    delete(&daemon, "bans/matching?property=fw=1.*");
+    assert!(bans(&daemon).is_empty());
+}
+
+#[test]
+fn a_star_is_a_wildcard_or_a_character_as_the_caller_says() {
+    let daemon = Daemon::with("");
+    let run = |line: &str| dunlin(&daemon, &Vec::from_iter(line.split(' ')));
+    let expect = |line: &str, is_success: bool, text: &str| {
+        let (has_succeeded, output) = run(line);
+        assert!(
+            has_succeeded == is_success && output.contains(text),
+            "{line}: {output}"
+        );
+    };
+    let is_banned = |client_id| daemon.ask(&connect(client_id)).1 == ReasonCode::Banned;
+    assert_eq!(request(&daemon, "POST", "bans", &ban_of("cp-*")).0, 400);
+    expect("bans add client cp-*", false, "--literal");
+    expect("bans add client cp-* --literal", true, "Banned client cp-*");
+    assert!(is_banned("cp-*") && !is_banned("cp-1"));
+    expect("bans delete client cp-*", true, "Unbanned");
+
+    for words in [
+        "client cp-* --pattern",
+        "address 127.0.0.0/8 --pattern",
+        "device cp-?@127.0.0.1 --pattern",
+        "filter --search P-1 --address 127.",
+        "filter address=127.&search=p-1",
+    ] {
+        expect(&format!("bans add {words} --yes"), true, "Banned filter");
+        assert!(is_banned("cp-1"), "{words}");
+        expect(&format!("bans delete {words}"), true, "Unbanned");
+        assert!(!is_banned("cp-1"), "{words}");
+    }
+    expect("bans add client cp-* --pattern", true, "The filter matches");
+    expect("bans delete client cp-*", false, "--pattern");
+    expect("bans delete filter client_id=cp-*", true, "Unbanned");
+    expect("bans add filter", false, "--property");
+    expect("bans add client --user ada", false, "the kind `filter`");
+}
+
+#[test]
+fn a_new_attribute_of_a_user_applies_a_ban_and_discards_wills() {
+    let daemon = Daemon::with("");
+    for name in ["ada", "bob"] {
+        succeed(&daemon, "POST", "users", &user(name));
+    }
+    let (mut ada, _) = resume_with_will(&daemon, "ada", 600);
+    let mut bob = log_in(&daemon, "bob");
+    let path = "bans/matching?attribute=state=stolen&confirm=true";
+    succeed(&daemon, "POST", path, &json!({ "reason": "reported" }));
+    ada.ping();
+    let set_state = |state: &str| {
+        let change = json!({ "attributes": { "state": state } });
+        succeed(&daemon, "PATCH", "users/ada", &change);
+    };
+    set_state("stolen");
+    ada.expect_end(ReasonCode::AdministrativeAction);
+    bob.ping();
+    for password in [&*password_of("ada"), "wrong"] {
+        assert_eq!(log_in_with(&daemon, "ada", password).1, ReasonCode::Banned);
+    }
+    Wait::seconds(30).until("the explanation names the ban", || {
+        let explained = get(&daemon, "explain?client=ada&topic=t").to_string();
+        explained.contains("the filter attribute=state=stolen bans this client: reported")
+    });
+    set_state("found");
+    // The clean start ends the session, which would publish its delayed will.
+    log_in(&daemon, "ada").ping();
+    assert_eq!(daemon.metric("wills_published_total"), 0);
 }
 
 #[test]

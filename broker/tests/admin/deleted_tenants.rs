@@ -38,6 +38,8 @@ fn a_new_tenant_gets_nothing_of_a_deleted_one_with_its_name() {
         "bans",
         &json!({ "kind": "client", "value": "$tenant/acme/old" }),
     );
+    let pattern = json!({ "kind": "client", "value": "$tenant/acme/old-*", "pattern": true });
+    succeed(&broker, "POST", "bans?confirm=true", &pattern);
     let command = ["tenants", "delete", "acme"];
     let (is_success, output) = dunlin(&broker, &command);
     assert!(!is_success && output.contains("[[tenants]]"), "{output}");
@@ -47,7 +49,7 @@ fn a_new_tenant_gets_nothing_of_a_deleted_one_with_its_name() {
     assert!(is_success, "{output}");
     for line in [
         "1 user",
-        "1 ban",
+        "2 bans",
         "2 retained messages",
         "1 message in queue jobs",
         "1 message in stream log",

@@ -21,6 +21,8 @@ const OPEN_TO_TENANTS: &str = "
     admin   GET    audit
     read    GET    bans                       clients
     operate POST   bans                       clients
+    operate DELETE bans/matching              clients
+    operate POST   bans/matching              clients
     operate DELETE bans/{kind}/{value}        clients
     operate DELETE client                     clients
     read    GET    client                     clients

@@ -1,6 +1,7 @@
 //! Tokens that are limited to a tenant. The name `acme` is a prefix of `acme2`, and both tenants use the same names.
 
 mod access;
+mod bans;
 mod feeds;
 mod traffic;
 

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use dunlin_codec::{Connect, ReasonCode, Version};
-use dunlin_testkit::managed::{delete, get, log_in, succeed, user};
-use dunlin_testkit::{Daemon, free_port};
+use dunlin_codec::{Connect, Property, ReasonCode, Version};
+use dunlin_testkit::managed::{delete, get, log_in, request, succeed, user};
+use dunlin_testkit::{Daemon, free_port, properties};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -107,6 +107,47 @@ fn changes_without_a_majority_apply_at_once_and_are_stored_later() {
 }
 
 #[test]
+fn a_filter_bans_relayed_clients_and_applies_without_a_majority() {
+    let mut nodes = three_nodes_with(&format!("presence.properties = ['fw']\n{NO_FAILOVER}"));
+    let connect = |node: &Daemon, client_id: &str, firmware: &str| {
+        let properties = properties(&[
+            Property::SessionExpiryInterval(600),
+            Property::UserProperty("fw", firmware),
+        ]);
+        node.ask(&Connect {
+            version: Version::Mqtt5,
+            client_id,
+            properties: properties.as_properties(),
+            ..Connect::default()
+        })
+    };
+    let post = |node: &Daemon, query: &str| {
+        request(node, "POST", &format!("bans/matching?{query}"), &json!({}))
+    };
+    connect(&nodes[1], "relayed", "2.0").0.disconnect();
+    let (mut relayed, _) = connect(&nodes[2], "relayed", "1.2");
+    let (mut good, _) = connect(&nodes[1], "good", "2.0");
+    WAIT.until("the cluster has its version, and counts the client", || {
+        post(&nodes[0], "property=fw=1.*").1["connected"] == 1
+    });
+    assert_eq!(post(&nodes[0], "property=fw=1.*&confirm=true").0, 200);
+    relayed.expect_end(ReasonCode::AdministrativeAction);
+    good.ping();
+    for node in &nodes {
+        assert_eq!(connect(node, "later", "1.3").1, ReasonCode::Banned);
+    }
+    assert_eq!(connect(&nodes[2], "relayed", "2.1").1, ReasonCode::Success);
+
+    nodes[1..].iter_mut().for_each(Daemon::crash);
+    assert_eq!(post(&nodes[0], "property=fw=3.*&confirm=true").0, 200);
+    assert_eq!(connect(&nodes[0], "later", "3.0").1, ReasonCode::Banned);
+    nodes[1].start_again();
+    WAIT.until("the other node has the ban", || {
+        connect(&nodes[1], "later", "3.0").1 == ReasonCode::Banned
+    });
+}
+
+#[test]
 fn a_broker_brings_its_users_and_bans_into_a_cluster_that_only_has_bans() {
     let (directory, token) = init_cluster();
     let first = Daemon::prepared(directory, &node(0, ""));
@@ -140,6 +181,9 @@ fn bans_work_during_a_rolling_update() {
         ban(&nodes[place], lifted);
         delete(&nodes[1 - place], &format!("bans/client/{lifted}"));
     }
+    let pattern = json!({ "kind": "client", "value": "cp-*", "pattern": true });
+    let (status, refusal) = request(&nodes[1], "POST", "bans?confirm=true", &pattern);
+    assert_eq!(status, 503, "{refusal}");
     let check = |node: &Daemon| {
         for (kept, lifted) in [("pump", "door"), ("valve", "lamp")] {
             assert_eq!(connect(node, kept), ReasonCode::Banned);

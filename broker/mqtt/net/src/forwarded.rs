@@ -15,6 +15,16 @@ pub struct AddressRange {
 }
 
 impl AddressRange {
+    /// Returns an address whose first [bits](Self::prefix_bits) all addresses of the range share.
+    pub fn address(&self) -> IpAddr {
+        self.address
+    }
+
+    /// Returns the length of the prefix, such as 8 for `10.0.0.0/8`.
+    pub fn prefix_bits(&self) -> u32 {
+        self.bits
+    }
+
     /// Whether the range contains an address.
     pub fn contains(&self, address: IpAddr) -> bool {
         let same = |one: u128, other: u128, length: u32| {

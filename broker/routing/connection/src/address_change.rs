@@ -1,20 +1,20 @@
 //! Rules for a client whose QUIC connection moves to another address.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use dunlin_auth::{AllowAnonymous, network_of};
 use dunlin_codec::ReasonCode;
 use dunlin_session::Failure;
 
 use crate::admission::Admission;
-use crate::admission::bans::BanTarget;
+use crate::admission::bans::{BanSubject, BanTarget};
 use crate::listener::ListenerContext;
 use crate::worker::Worker;
 
 /// Move of a connected client to another address.
 pub(crate) struct AddressChange<'a> {
-    pub client_id: &'a str,
-    pub user: Option<&'a str>,
+    /// Client with its new address.
+    pub client: BanSubject<'a>,
     pub from: Option<SocketAddr>,
     pub to: SocketAddr,
     pub was_local: bool,
@@ -47,7 +47,7 @@ impl AddressChange<'_> {
         }
         self.log(listener);
         let to = self.to.ip();
-        check_bans(self.client_id, to, admission, worker)?;
+        check_bans(&self.client, admission, listener, worker)?;
         if self.has_lost_local_access(listener) {
             return Err(Failure::new(
                 ReasonCode::NotAuthorized,
@@ -75,14 +75,14 @@ impl AddressChange<'_> {
         // miss that: if there is an authentication plugin, it assumes that the plugin has accepted the client, even if
         // the plugin made no decision.
         let is_anonymous =
-            self.user.is_none() && access.anonymous() == AllowAnonymous::LoopbackOnly;
-        is_anonymous || !access.still_admits(self.user, false)
+            self.client.user.is_none() && access.anonymous() == AllowAnonymous::LoopbackOnly;
+        is_anonymous || !access.still_admits(self.client.user, false)
     }
 
     fn log(&self, listener: &ListenerContext) {
         if listener.limits.load().log_connections {
             tracing::info!(
-                client_id = self.client_id,
+                client_id = self.client.client_id,
                 address = %self.to,
                 previous_address = self.from.map(tracing::field::display),
                 listener = %listener.name,
@@ -94,15 +94,21 @@ impl AddressChange<'_> {
 
 /// Fails if a ban applies to a connected client at the address to which it has moved.
 pub(crate) fn check_bans(
-    client_id: &str,
-    address: IpAddr,
+    client: &BanSubject<'_>,
     admission: &Admission,
+    listener: &ListenerContext,
     worker: &Worker,
 ) -> Result<(), Failure> {
+    let Some(address) = client.address else {
+        return Ok(());
+    };
     let (bans, now) = (admission.bans(), worker.now().wall);
-    let device = || BanTarget::Device(client_id.into(), network_of(address));
-    let reason = bans.reason_for_address(address, now);
-    match reason.or_else(|| bans.active_ban_reason(device, now)) {
+    let device = || BanTarget::Device(client.client_id.into(), network_of(address));
+    let reason = bans
+        .reason_for_address(address, now)
+        .or_else(|| bans.active_ban_reason(device, now))
+        .or_else(|| bans.reason_by_filter(client, &listener.access.load(), now));
+    match reason {
         // DISCONNECT doesn't allow the reason code 0x8A (Banned).
         Some(reason) => Err(Failure::new(ReasonCode::AdministrativeAction, reason)),
         None => Ok(()),

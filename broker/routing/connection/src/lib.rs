@@ -69,7 +69,8 @@ mod will_rules;
 mod worker;
 
 pub use admission::bans::{
-    Ban, BanList, BanRules, BanTarget, InvalidBanTarget, MAX_BANS, TooManyBans,
+    Ban, BanFilter, BanList, BanRules, BanSubject, BanTarget, InvalidBanFilter, InvalidBanTarget,
+    MAX_BANS, TooManyBans,
 };
 pub use admission::loans::LentSlot;
 pub use admission::{Admission, AdmissionError, AdmissionLimits, Admissions, ListenerAdmissions};

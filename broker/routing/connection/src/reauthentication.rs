@@ -16,6 +16,8 @@ use dunlin_router::ports::Urgency;
 use dunlin_session::Failure;
 use dunlin_time::Monotonic;
 
+use crate::admission::Admission;
+use crate::admission::bans::BanSubject;
 use crate::client::Client;
 use crate::client::permissions::needs_principal_details;
 use crate::worker::turn::Turn;
@@ -121,16 +123,26 @@ impl Reauthentication {
 
     /// Polls the running check of the client's new credentials, if there is one, and handles the result.
     #[inline]
-    pub fn poll(&mut self, client: &mut Client, turn: &mut Turn<'_, '_>) -> Result<(), Failure> {
+    pub fn poll(
+        &mut self,
+        client: &mut Client,
+        admission: &Admission,
+        turn: &mut Turn<'_, '_>,
+    ) -> Result<(), Failure> {
         match &mut self.0 {
-            Some(state) => state.poll(client, turn),
+            Some(state) => state.poll(client, admission, turn),
             None => Ok(()),
         }
     }
 }
 
 impl State {
-    fn poll(&mut self, client: &mut Client, turn: &mut Turn<'_, '_>) -> Result<(), Failure> {
+    fn poll(
+        &mut self,
+        client: &mut Client,
+        admission: &Admission,
+        turn: &mut Turn<'_, '_>,
+    ) -> Result<(), Failure> {
         let Some(check) = &mut self.check else {
             return Ok(());
         };
@@ -175,6 +187,7 @@ impl State {
                 self.expires_at = grant.expires_in.map(|expires| now + expires);
                 let data = grant.data.clone().unwrap_or_default();
                 apply_grant(client, grant, &credentials, turn);
+                check_bans(client, admission, turn)?;
                 client.mqtt.accept_reauthentication(&data, turn.out)
             }
             AuthOutcome::Denied {
@@ -186,6 +199,25 @@ impl State {
             }
         }
     }
+}
+
+/// Fails and discards the will if a filter bans the client with its new attributes. The session has these already, so a
+/// ban that is added meanwhile finds the client.
+fn check_bans(client: &Client, admission: &Admission, turn: &Turn<'_, '_>) -> Result<(), Failure> {
+    let info = client.session.client_info();
+    let subject = BanSubject::of_session(&client.session.client_id, &info);
+    let access = &client.permissions.access;
+    let Some(cause) = admission
+        .bans()
+        .reason_by_filter(&subject, access, turn.now.wall)
+    else {
+        return Ok(());
+    };
+    // DISCONNECT doesn't allow the reason code 0x8A (Banned).
+    let reason = ReasonCode::AdministrativeAction;
+    let message = "the client was banned at its re-authentication";
+    dunlin_router::revoke(&turn.worker.router, &client.session, reason, message);
+    Err(Failure::new(reason, cause))
 }
 
 /// Returns a request without credentials for a connected client.

@@ -1,18 +1,19 @@
 //! Check of wills that are published without a connection: after their delay, a restart or the failure of their node.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use dunlin_auth::{AccessRequest, Action, Decision, Login, LoginStatus, Principal};
 use dunlin_journal::ClientIdentity;
 use dunlin_metrics::{Counter, Incident, WorkerCounters};
 use dunlin_router::ports::PluginTime;
-use dunlin_router::{WillAccess, WillOwner};
+use dunlin_router::{Labels, WillAccess, WillOwner};
 use dunlin_session::Will;
 use dunlin_time::WallTime;
 use dunlin_topic::TopicName;
 
 use crate::Admissions;
-use crate::admission::bans::BanTarget;
+use crate::admission::bans::{BanSubject, BanTarget};
 use crate::listener::{ListenerContext, is_reserved_client_id};
 use crate::read_access::listeners::Listeners;
 use crate::read_access::{identity, session_listener, session_principal};
@@ -31,6 +32,8 @@ struct Owner {
     listener: Option<Arc<ListenerContext>>,
     login: Login,
     is_local: bool,
+    address: Option<IpAddr>,
+    labels: Labels,
 }
 
 impl WillAccess for WillRules {
@@ -45,7 +48,7 @@ impl WillAccess for WillRules {
         let Some(owner) = self.resolve(owner) else {
             return true;
         };
-        let ban = self.ban_reason(&owner.principal, now);
+        let ban = self.ban_reason(&owner, now);
         let Some(cause) = ban.or_else(|| owner.denial_reason(will, plugin_time)) else {
             return true;
         };
@@ -84,6 +87,8 @@ impl WillRules {
                     listener: session_listener(session).or_else(|| listeners.find(&name, None)),
                     login: Login::decode(client.login),
                     is_local: client.is_local,
+                    address: client.address.map(|(address, _)| address),
+                    labels: client.labels,
                 }
             }
             WillOwner::Identity(client_id, encoded) => {
@@ -104,19 +109,23 @@ impl WillRules {
                         client.listener.into(),
                     );
                 }
+                let address = principal.details().and_then(|details| details.address);
                 Owner {
                     principal,
                     listener,
                     login,
                     is_local: !client.is_remote,
+                    address: address.map(|address| address.ip()),
+                    labels: Labels::decode(&client.labels),
                 }
             }
         };
         (!is_reserved_client_id(owner.principal.client_id())).then_some(owner)
     }
 
-    /// Returns why an operator has banned a client or its user.
-    fn ban_reason(&self, client: &Principal, now: WallTime) -> Option<String> {
+    /// Returns why an operator has banned a client, by its ID, its user or a filter.
+    fn ban_reason(&self, owner: &Owner, now: WallTime) -> Option<String> {
+        let client = &owner.principal;
         let bans = self.admissions.bans();
         let of_user = |user: &str| bans.active_ban_reason(|| BanTarget::User(user.into()), now);
         let of_client =
@@ -126,7 +135,21 @@ impl WillRules {
             Some(listener) => listener.access.load().tenancy().user_of(client),
             None => client.username().map(Into::into),
         };
-        of_client.or_else(|| user.as_deref().and_then(of_user))
+        let by_filter = || {
+            let listener = owner.listener.as_ref().or(self.listeners.first())?;
+            let subject = BanSubject {
+                tenant: client.tenant(),
+                client_id: client.client_id(),
+                user: client.username(),
+                login: owner.login,
+                address: owner.address,
+                labels: &owner.labels,
+            };
+            bans.reason_by_filter(&subject, &listener.access.load(), now)
+        };
+        of_client
+            .or_else(|| user.as_deref().and_then(of_user))
+            .or_else(by_filter)
     }
 }
 

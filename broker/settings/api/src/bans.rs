@@ -1,8 +1,9 @@
-//! Bans of clients, users and addresses.
+//! Bans of clients, users and addresses, and of all clients that match a filter.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::clients::{CONFIRM, FILTER, Preview, filter_and};
 use crate::operation::Operation;
 use crate::parameter::{NODE, Parameter};
 
@@ -16,18 +17,39 @@ pub const ADD: Operation<Request, BanSet> = Operation::post(
     "Ban a client ID, a user name, an address, or a client ID from an address",
 )
 .open_to_tenants()
-.audit_request_fields(&["kind", "value", "seconds", "reason"]);
+.parameters(&[CONFIRM])
+.or_question::<Preview>()
+.audit_request_fields(&["kind", "value", "pattern", "seconds", "reason"]);
+
+pub const ADD_MATCHING: Operation<BanTerms, BanSet> = Operation::post(
+    "bans/matching",
+    "Ban all clients that match a filter, now or later",
+)
+.open_to_tenants()
+.parameters(ADD_MATCHING_PARAMETERS)
+.or_question::<Preview>()
+.audit_request_fields(&["seconds", "reason"]);
 
 pub const LIFT: Operation<(), Told> = Operation::delete("bans/{kind}/{value}", "Lift a ban")
     .open_to_tenants()
-    .parameters(&[AUTOMATIC]);
+    .parameters(&[AUTOMATIC, PATTERN]);
 
+pub const LIFT_MATCHING: Operation<(), Told> =
+    Operation::delete("bans/matching", "Lift the ban with exactly this filter")
+        .open_to_tenants()
+        .parameters(&FILTER);
+
+const ADD_MATCHING_PARAMETERS: &[Parameter] = filter_and![CONFIRM];
 pub const ALL: Parameter = Parameter::flag(
     "all",
     "Include manual bans that have ended, but are not removed yet",
 );
 pub const AUTOMATIC: Parameter =
     Parameter::flag("automatic", "Lift the ban only if it is automatic");
+pub const PATTERN: Parameter = Parameter::flag(
+    "pattern",
+    "Lift the ban that was set with this kind, this value and `pattern: true`",
+);
 
 /// Maximum length of a target. The longest client ID of MQTT fits, with its tenant and address.
 pub const MAX_VALUE_CHARACTERS: usize = 66_000;
@@ -35,13 +57,17 @@ pub const MAX_REASON_CHARACTERS: usize = 1_000;
 
 /// Pattern of a client ID, `@` and an IPv4 address.
 const DEVICE: &str = r"^.+@((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])\.){3}(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])$";
+/// Pattern of an IPv4 address or range.
+const RANGE: &str = r"^((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])\.){3}(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])(/(3[0-2]|[12]?[0-9]))?$";
 
 /// Ban to set.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("allOf" = [
-    { "if": { "properties": { "kind": { "const": "address" } } }, "then": { "properties": { "value": { "format": "ipv4" } } } },
-    { "if": { "properties": { "kind": { "const": "device" } } }, "then": { "properties": { "value": { "pattern": DEVICE } } } }
+    { "if": { "properties": { "kind": { "const": "address" } } }, "then": { "properties": { "value": { "pattern": RANGE } } } },
+    { "if": { "properties": { "kind": { "const": "address" }, "value": { "pattern": "/" } } }, "then": { "required": ["pattern"], "properties": { "pattern": { "const": true } } } },
+    { "if": { "properties": { "kind": { "const": "device" } } }, "then": { "properties": { "value": { "pattern": DEVICE } } } },
+    { "if": { "properties": { "value": { "pattern": "[*]" } } }, "then": { "required": ["pattern"], "properties": { "pattern": { "enum": [true, false] } } } }
 ]))]
 pub struct Request {
     /// What to ban. A device is a client ID from one address.
@@ -50,6 +76,10 @@ pub struct Request {
     /// Client ID, user name, IP address, or `CLIENT@ADDRESS` for a device.
     #[schemars(length(min = 1, max = MAX_VALUE_CHARACTERS))]
     pub value: String,
+    /// Whether `value` is a pattern with `*` and `?`, or a range in CIDR notation. Such a ban has the kind `filter`, and
+    /// needs the parameter `confirm`. A value with `*` is refused without this field, because it could mean either.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pattern: Option<bool>,
     /// Duration of the ban. Without it, the ban lasts until an operator lifts it.
     #[serde(default, deserialize_with = "crate::integer::read")]
     #[schemars(range(max = u32::MAX))]
@@ -60,13 +90,28 @@ pub struct Request {
     pub reason: Option<String>,
 }
 
-/// Ban of a client ID, a user name, an address or a device.
+/// Duration and reason of a ban by filter.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BanTerms {
+    /// Duration of the ban. Without it, the ban lasts until an operator lifts it.
+    #[serde(default, deserialize_with = "crate::integer::read")]
+    #[schemars(range(max = u32::MAX))]
+    pub seconds: Option<u32>,
+    /// Reason for the ban, which is shown in the list of bans.
+    #[serde(default)]
+    #[schemars(length(max = MAX_REASON_CHARACTERS))]
+    pub reason: Option<String>,
+}
+
+/// Ban of a client ID, a user name, an address, a device, or the clients that match a filter.
 // This is also the format of `bans.json`, in which a missing field is an error.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Ban {
-    /// `client`, `user`, `address` or `device`.
+    /// `client`, `user`, `address`, `device` or `filter`.
     pub kind: String,
-    /// Client ID, user name, IP address, or `CLIENT@ADDRESS` for a device.
+    /// Client ID, user name, IP address, `CLIENT@ADDRESS` for a device, or a filter as a query string. A tenant's
+    /// filter starts with `tenant=NAME&`.
     pub value: String,
     /// End of the ban in milliseconds since 1970; null for a permanent ban.
     pub until_at: Option<u64>,
@@ -83,6 +128,9 @@ pub struct Ban {
     /// Number by which nodes order the changes of the ban. Missing if it equals `since_at`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
+    /// Reason why the ban doesn't keep clients out on some node. Missing if it works.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 responses! {

@@ -48,7 +48,7 @@ impl ParameterType {
     pub fn for_placeholder(name: &str) -> ParameterType {
         match name {
             "topic" => ParameterType::Topic,
-            "kind" => ParameterType::OneOf(&["client", "user", "address", "device"]),
+            "kind" => ParameterType::OneOf(&["client", "user", "address", "device", "filter"]),
             "voters" => ParameterType::OneOf(&["1", "3", "5"]),
             "count" => ParameterType::Number,
             "rule" => ParameterType::Count(u32::MAX as u64),

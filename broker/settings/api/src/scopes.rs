@@ -35,7 +35,9 @@ const SCOPES: [(&str, &[Contract]); 3] = [
             clients::DISCONNECT_BY_QUERY.contract,
             bans::LIST.contract,
             bans::ADD.contract,
+            bans::ADD_MATCHING.contract,
             bans::LIFT.contract,
+            bans::LIFT_MATCHING.contract,
         ],
     ),
 ];

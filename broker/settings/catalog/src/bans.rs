@@ -12,10 +12,13 @@ use dunlin_connection::{Ban, BanTarget};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::catalog::{BAN, BAN_REMOVALS, Catalog, pieces, prefix_of_pieces};
+use crate::catalog::{BAN, BAN_REMOVALS, Catalog, PROFILE, pieces, prefix_of_pieces};
 
 /// Maximum number of removals whose targets are remembered. They fit into one entry of the metadata log.
 const MAX_REMOVALS: usize = 100;
+/// Maximum number of changed entries that [`Catalog::attributes_set_since`] examines, and of attributes that it returns.
+const MAX_EXAMINED_CHANGES: usize = 1_000;
+const MAX_LISTED_ATTRIBUTES: usize = 64;
 
 /// Ban that an operator or a tenant has set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -66,6 +69,25 @@ impl Catalog {
             BanTarget::parse(kind, value).ok()
         };
         prefixes.into_iter().filter_map(target).collect()
+    }
+
+    /// Returns the names and values of the attributes that existing users have got since `older`, because a ban may now
+    /// apply to their clients. Returns `None` if the change is too large to tell.
+    pub fn attributes_set_since(&self, older: &Catalog) -> Option<Vec<(&str, &str)>> {
+        let mut attributes = BTreeSet::new();
+        for (count, (key, _)) in self.entries.changes_since(&older.entries).enumerate() {
+            if let Some(user) = key.strip_prefix(PROFILE)
+                && older.has_user(user)
+            {
+                let before = older.profile(user).attributes;
+                let current = self.profile(user).attributes.iter();
+                attributes.extend(current.filter(|&(name, value)| before.get(name) != Some(value)));
+            }
+            if count == MAX_EXAMINED_CHANGES || attributes.len() > MAX_LISTED_ATTRIBUTES {
+                return None;
+            }
+        }
+        Some(Vec::from_iter(attributes))
     }
 
     /// Returns whether a node's entry for `target` is a manual change that has yet to be stored.
@@ -193,6 +215,35 @@ mod tests {
         bans.set_ban(&client(1), &StoredBan::default());
         assert!(bans.is_ban_pending(&client(1), &ban(1, None)));
         assert!(!bans.is_ban_pending(&client(1), &ban(1, Some("acme"))));
+    }
+
+    #[test]
+    fn a_ban_by_filter_keeps_its_name_in_the_file() {
+        let text = "tenant=acme&client_id=$tenant/acme/*&property=fw=1.2";
+        let target = BanTarget::parse("filter", text).unwrap();
+        let mut bans = Catalog::default();
+        bans.set_ban(&target, &StoredBan::default());
+        let mut file = Vec::new();
+        crate::json::write(&bans, &mut file).unwrap();
+        assert!(String::from_utf8_lossy(&file).contains(&format!("\"filter/{text}\"")));
+        let read = crate::json::read(&mut &file[..]).unwrap();
+        assert_eq!(read.bans_changed_since(&Catalog::default()), [target]);
+    }
+
+    #[test]
+    fn only_new_attributes_of_existing_users_can_ban_clients() {
+        let mut older = Catalog::default();
+        older.entries.set("user/ada", "hash");
+        older.entries.set("profile/ada", ",,\tfw=1\tsite=north");
+        let mut newer = older.clone();
+        newer.entries.set("profile/ada", ",,\tfw=2\tsite=north");
+        newer.entries.set("user/eve", "hash");
+        newer.entries.set("profile/eve", ",,\tfw=3");
+        assert_eq!(newer.attributes_set_since(&older), Some(vec![("fw", "2")]));
+        for number in 0..MAX_EXAMINED_CHANGES {
+            newer.entries.set(&format!("generation/{number}"), "1");
+        }
+        assert_eq!(newer.attributes_set_since(&older), None);
     }
 
     /// Release 0.5.0 has accepted such a reason. Parsing the ban once for each piece would take 4 GB.

@@ -121,7 +121,7 @@ pub enum Command {
     /// List, add and delete the access rules of a running broker or cluster
     #[command(subcommand)]
     Acl(AclCommand),
-    /// List, add and delete bans of client IDs, users and addresses
+    /// List, add and delete bans of client IDs, users, addresses and filters
     #[command(subcommand)]
     Bans(BansCommand),
     /// Create, list and revoke tokens for the API

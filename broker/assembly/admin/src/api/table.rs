@@ -152,7 +152,9 @@ fn access() -> Vec<Route> {
     vec![
         merged(api::bans::LIST, bans::list, bans::merge_bans),
         json(api::bans::ADD, bans::add).limits(BodyLimits::LARGE),
+        json(api::bans::ADD_MATCHING, bans::add_matching),
         plain(api::bans::LIFT, bans::lift),
+        plain(api::bans::LIFT_MATCHING, bans::lift_matching),
         plain(api::access::STATUS, status::status),
         plain(api::access::USERS, users::page),
         plain(api::access::SHOW_USER, users::show),

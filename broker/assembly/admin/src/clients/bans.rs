@@ -1,7 +1,8 @@
-//! `bans`: lists, sets and lifts bans of clients, users and addresses.
+//! `bans`: lists, sets and lifts bans of clients, users, addresses and filters.
 
 mod disconnect;
 mod fallback;
+mod filters;
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -9,11 +10,12 @@ use std::time::Duration;
 
 use dunlin_api::ErrorCode;
 use dunlin_api::bans::{
-    ADD, ALL, AUTOMATIC, BanSet, Bans, LIFT, MAX_REASON_CHARACTERS, MAX_VALUE_CHARACTERS, Request,
-    Told,
+    ADD, ADD_MATCHING, ALL, AUTOMATIC, BanSet, BanTerms, Bans, LIFT, MAX_REASON_CHARACTERS,
+    MAX_VALUE_CHARACTERS, PATTERN, Request, Told,
 };
+use dunlin_api::clients::CONFIRM;
 use dunlin_catalog::{CommitError, shorten_author};
-use dunlin_connection::{Ban, BanTarget};
+use dunlin_connection::{Ban, BanTarget, ClientFilter};
 use dunlin_managed::bans::record::to_record;
 use dunlin_time::ClockReading;
 use hyper::StatusCode;
@@ -21,6 +23,8 @@ use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use self::disconnect::disconnect;
+pub use self::disconnect::reason_for_session;
+use super::selection;
 use crate::access::change::wait_for_other_nodes;
 use crate::call::Call;
 use crate::context::Admin;
@@ -39,7 +43,9 @@ pub async fn run(admin: Rc<Admin>) {
     spawn_local(disconnect::follow_other_nodes(admin.clone()));
     fallback::fetch_from_nodes(&admin).await;
     let mut has_failed = false;
+    let mut unselected = filters::UnselectedProperties::default();
     loop {
+        unselected.log_after_change(&admin);
         if admin.bans.has_pending() {
             // Another node may know that a pending ban was lifted.
             fallback::fetch_from_nodes(&admin).await;
@@ -85,6 +91,7 @@ pub async fn list(call: &Call) -> Answer<Bans> {
         if users.is_limited() && ban.tenant != call.caller.tenant {
             record.by = Some("operator".into());
         }
+        record.warning = filters::warning(&call.admin, &target);
         bans.push(record);
     }
     sort(&mut bans);
@@ -115,6 +122,8 @@ fn describe(who: &BanTarget, ban: &Ban, clock: ClockReading) -> dunlin_api::bans
 pub fn merge_bans(answers: NodeReplies) -> Answer<Bans> {
     let parts = answers.replies.iter().filter_map(NodeReply::parse::<Bans>);
     let mut bans: Vec<_> = parts.flat_map(|part| part.bans).collect();
+    // The entry of a node on which a ban doesn't work takes precedence.
+    bans.sort_by_key(|ban| ban.warning.is_none());
     let mut targets = HashSet::new();
     bans.retain(|ban| targets.insert((ban.kind.clone(), ban.value.clone())));
     sort(&mut bans);
@@ -126,23 +135,73 @@ pub fn merge_bans(answers: NodeReplies) -> Answer<Bans> {
     })
 }
 
-pub async fn add(call: &Call, request: Request) -> Answer<BanSet> {
+pub async fn add(call: &Call, mut request: Request) -> Answer<BanSet> {
     check_length("value", &request.value, MAX_VALUE_CHARACTERS)?;
-    if let Some(reason) = &request.reason {
-        check_length("reason", reason, MAX_REASON_CHARACTERS)?;
+    if !matches!(&*request.kind, "client" | "user" | "address" | "device") {
+        let what =
+            "kind: must be client, user, address or device; POST bans/matching bans by filter";
+        return Err(reply::bad_request(what));
+    }
+    let terms = BanTerms {
+        seconds: request.seconds,
+        reason: request.reason.clone(),
+    };
+    // Nodes forward a literal ban without this field, which release 0.5.0 would refuse.
+    let pattern = request.pattern.take();
+    if pattern == Some(true) {
+        let conditions = filters::of_pattern(&request.kind, &request.value)?;
+        return add_filter(call, conditions, terms).await;
     }
     let target = BanTarget::parse(&request.kind, &request.value)
         .map_err(|error| reply::bad_request(&error.to_string()))?;
+    if pattern.is_none() && request.value.contains('*') && !call.caller.is_node {
+        return Err(reply::bad_request(
+            "value: contains *; set `pattern` to true to ban all that match it, or to false to ban exactly this name",
+        ));
+    }
+    check_reason(&terms)?;
+    let forwarded = NodeRequest::on_behalf_of(&call.caller, ADD.request().body(&request));
+    set(call, target, terms, &forwarded).await
+}
+
+pub async fn add_matching(call: &Call, terms: BanTerms) -> Answer<BanSet> {
+    add_filter(call, selection::filter_of(call)?, terms).await
+}
+
+/// Bans the clients that match `conditions`, or asks for a confirmation with their number.
+async fn add_filter(call: &Call, conditions: ClientFilter, terms: BanTerms) -> Answer<BanSet> {
+    check_reason(&terms)?;
+    let target = filters::target_for(call, conditions.clone())?;
+    // The node that has received the request has made these checks.
+    if !call.caller.is_node {
+        selection::check_for_action(call, &conditions)?;
+        filters::check_tenant_prefix(call, &conditions)?;
+        if call.flag(CONFIRM.name) != Some(true) {
+            let preview = selection::preview(call, &conditions).await;
+            return Err(selection::question(preview));
+        }
+    }
+    let request = ADD_MATCHING.request().with_all(conditions.parameters());
+    let forwarded = NodeRequest::on_behalf_of(&call.caller, request.body(&terms));
+    set(call, target, terms, &forwarded).await
+}
+
+/// Sets a ban on all nodes. They get the request `forwarded` if the catalog cannot be changed.
+async fn set(
+    call: &Call,
+    target: BanTarget,
+    terms: BanTerms,
+    forwarded: &NodeRequest,
+) -> Answer<BanSet> {
     check_change(call, &target).await?;
     let admin = &call.admin;
-    let forwarded = NodeRequest::on_behalf_of(&call.caller, ADD.request().body(&request));
     let clock = admin.router.read_clock();
     let author = call.caller.name.as_deref().unwrap_or("admin");
     let ban = Ban {
-        until: request
+        until: terms
             .seconds
             .map(|seconds| clock.wall + Duration::from_secs(seconds.into())),
-        reason: request
+        reason: terms
             .reason
             .unwrap_or_else(|| "banned by an operator".into()),
         operator: Some(shorten_author(author).into()),
@@ -162,13 +221,18 @@ pub async fn add(call: &Call, request: Request) -> Answer<BanSet> {
     let missing = if store(call, &mut warnings).await {
         wait_for_other_nodes(admin, admin.catalog.current().version).await
     } else {
-        forward(call, &forwarded).await.1
+        forward(call, forwarded).await.1
     };
     Ok(BanSet {
         ban: record,
         missing,
         warnings: (!warnings.is_empty()).then_some(warnings),
     })
+}
+
+fn check_reason(terms: &BanTerms) -> Answer<()> {
+    let reason = terms.reason.as_deref().unwrap_or_default();
+    check_length("reason", reason, MAX_REASON_CHARACTERS)
 }
 
 fn check_length(field: &str, text: &str, max_characters: usize) -> Answer<()> {
@@ -182,14 +246,46 @@ fn check_length(field: &str, text: &str, max_characters: usize) -> Answer<()> {
 pub async fn lift(call: &Call) -> Answer<Told> {
     let kind = call.text("kind").unwrap_or_default();
     let value = call.text("value").unwrap_or_default();
-    let target = BanTarget::parse(kind, value).map_err(|_| reply::not_found("no such ban"))?;
-    check_change(call, &target).await?;
+    let conditions = filters::of_pattern(kind, value);
+    let as_pattern = conditions.and_then(|conditions| filters::target_for(call, conditions));
+    let no_such_ban = || reply::not_found("no such ban");
+    if call.flag(PATTERN.name) == Some(true) {
+        return lift_target(call, &as_pattern.map_err(|_| no_such_ban())?).await;
+    }
+    let target = match BanTarget::parse(kind, value).map_err(|_| no_such_ban())? {
+        // A tenant's caller can leave out its tenant.
+        BanTarget::Filter(filter) if filter.tenant().is_none() => {
+            filters::target_for(call, filter.conditions().clone())?
+        }
+        other => other,
+    };
+    let lifted = lift_target(call, &target).await;
+    let now = call.admin.router.now().wall;
+    let bans = call.admin.admissions.bans();
+    if lifted
+        .as_ref()
+        .is_err_and(|it| it.status() == StatusCode::NOT_FOUND)
+        && as_pattern.is_ok_and(|target| bans.active_ban_reason(|| target, now).is_some())
+    {
+        let what = "no such ban, but one of this pattern: lift it with pattern=true, or --pattern";
+        return Err(reply::not_found(what));
+    }
+    lifted
+}
+
+pub async fn lift_matching(call: &Call) -> Answer<Told> {
+    let target = filters::target_for(call, selection::filter_of(call)?)?;
+    lift_target(call, &target).await
+}
+
+async fn lift_target(call: &Call, target: &BanTarget) -> Answer<Told> {
+    check_change(call, target).await?;
     let admin = &call.admin;
     let mut warnings = Vec::new();
     let only_automatic = call.flag(AUTOMATIC.name) == Some(true);
-    let is_manual = admin.admissions.bans().manual(&target).is_some();
+    let is_manual = admin.admissions.bans().manual(target).is_some();
     let is_spared = only_automatic && is_manual;
-    let was_banned = !is_spared && admin.bans.lift(&target);
+    let was_banned = !is_spared && admin.bans.lift(target);
     let is_stored = was_banned && store(call, &mut warnings).await;
     if is_stored {
         wait_for_other_nodes(admin, admin.catalog.current().version).await;
@@ -198,8 +294,8 @@ pub async fn lift(call: &Call) -> Answer<Told> {
     // another node is a newer one.
     let spares_manual = only_automatic || is_manual && is_stored;
     let request = LIFT
-        .at(kind)
-        .at(value)
+        .at(target.kind())
+        .at(target)
         .with_flag(AUTOMATIC.name, spares_manual);
     let request = NodeRequest::on_behalf_of(&call.caller, request);
     let (was_banned_elsewhere, missing) = forward(call, &request).await;
@@ -223,9 +319,10 @@ fn check_target(call: &Call, users: &OwnUsers, target: &BanTarget) -> Answer<()>
         (_, None) => Ok(()),
         (BanTarget::Client(id), _) => tenant_scope::check_name(&call.caller, id),
         (BanTarget::User(name), _) => users.check(name),
+        (BanTarget::Filter(filter), Some(own)) if filter.tenant() == Some(own.as_str()) => Ok(()),
         (_, Some(own)) => Err(tenant_scope::refusal(
             own,
-            "its bans have the kind client or user",
+            "its bans have the kind client or user, or a filter for its own clients",
         )),
     }
 }

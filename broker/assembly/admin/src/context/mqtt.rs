@@ -43,6 +43,9 @@ pub struct MqttEndpoint {
 }
 
 impl MqttEndpoint {
+    /// Listener name of the sessions of this endpoint.
+    pub(crate) const LISTENER_NAME: &str = NAME;
+
     /// Creates an endpoint that passes its MQTT connections to the worker threads.
     pub fn new(workers: Workers, admissions: &Arc<Admissions>, config: &Config) -> Self {
         let connections = admissions.for_listener(Some(MAX_CONNECTIONS));

@@ -11,6 +11,7 @@ use dunlin_router::Session;
 use dunlin_topic::{MountPoint, tenant};
 use tokio::time::timeout;
 
+use crate::clients::bans;
 use crate::context::Admin;
 
 /// Time limit for a client's connection to return the client's user name, groups and attributes.
@@ -57,11 +58,16 @@ pub async fn find(admin: &Admin, client_id: &str) -> Result<(Client, Step), Step
         (None, Some(name)) => format!("on listener {name}, "),
         _ => String::new(),
     };
-    let text = match (session.is_connected(), &info.listener) {
+    let mut text = match (session.is_connected(), &info.listener) {
         (true, _) => format!("Connected {from}{as_whom}."),
         (false, Some(_)) => format!("Offline. Last connected {from}{as_whom}."),
         (false, None) => "Offline since this broker started.".to_owned(),
     };
+    if !session.is_connected()
+        && let Some(reason) = bans::reason_for_session(admin, &session)
+    {
+        text += &format!(" The same login would be refused now: {reason}.");
+    }
     // The client's groups and attributes come from authentication. Its session keeps them while it is offline.
     let details = timeout(DETAILS_TIMEOUT, session.details())
         .await

@@ -43,7 +43,7 @@ export function ban(targets, refresh) {
       field("Kind", kind), field("Value", value), effect, field("Duration", select("seconds", DURATIONS, "3600")),
       field("Reason (optional)", textInput("reason", { required: false }))],
     async send(values) {
-      const set = await post("bans", { kind: values.kind, value: targets?.[values.kind] ?? values.value,
+      const set = await post("bans", { kind: values.kind, value: targets?.[values.kind] ?? values.value, pattern: false,
         seconds: Number(values.seconds) || undefined, reason: values.reason || undefined });
       return `${shortened(set.value)} was banned.${pending(set.missing)}`;
     },

@@ -9,7 +9,7 @@ import { shortened } from "./rates.js";
 import { count, joinNames, moment, span } from "./words.js";
 
 /**
- * @typedef {{ kind: string, value: string, reason: string, by: string | null, since_at: number, until_at: number | null }} Ban
+ * @typedef {{ kind: string, value: string, reason: string, by: string | null, since_at: number, until_at: number | null, warning?: string }} Ban
  * @typedef {{ bans: Ban[], missing: string[] }} Bans
  */
 
@@ -37,10 +37,10 @@ export async function bans(signal) {
   }
   /** @param {Ban} one */
   function row(one) {
-    const { kind, value, reason, by, since_at: since, until_at: until } = one;
+    const { kind, value, reason, by, since_at: since, until_at: until, warning } = one;
     return h("tr", { "data-id": kind + "/" + value },
-      h("td", h("code", shortened(value)), h("p", KINDS[kind]?.label ?? kind)),
-      h("td", shortened(reason, REASON_LENGTH)),
+      h("td", h("code", shortened(value)), h("p", KINDS[kind]?.label ?? (kind === "filter" ? "Filter" : kind))),
+      h("td", shortened(reason, REASON_LENGTH), warning && h("p", h("strong", warning))),
       h("td", { "data-label": "Set by" }, by ?? "Automatic", since > 0 && h("p", moment(since))),
       h("td", { "data-label": "Ends" }, until === null ? "Never" : ["In " + span((until - Date.now()) / 1000), h("p", moment(until))]),
       h("td.action", h("button.operates",
@@ -49,7 +49,7 @@ export async function bans(signal) {
   await update();
   const head = h("tr", ["Banned", "Reason", "Set by", "Ends"].map((name) => h("th", name)), h("td"));
   const add = h("button.main.operates", { onclick: () => ban(null, update) }, "Add ban");
-  return { body: [heading("Bans", "Client IDs, users and addresses that cannot connect", text, add),
+  return { body: [heading("Bans", "Client IDs, users, addresses and filters of clients that cannot connect", text, add),
     h("p.reads", "Changing bans needs the role operate. Your token has the role read."),
     h("table.bans", h("thead", head), rows), note] };
 }

@@ -1,4 +1,4 @@
-//! Bans of clients, users and addresses, set by operators or automatically.
+//! Bans of clients, users and addresses, set by operators or automatically, and bans of all clients that match a filter.
 //!
 //! There are two kinds of automatic bans. An address is banned if it guesses passwords, which `failed_logins` detects.
 //! A client with several connections within a minute that ended without DISCONNECT is banned by client ID and address.
@@ -7,6 +7,9 @@
 //! automatically, because a ban of a local proxy would affect all its clients.
 
 mod failed_logins;
+mod filter;
+mod filter_index;
+mod filter_table;
 #[cfg(test)]
 mod tests;
 
@@ -14,16 +17,20 @@ use std::collections::HashMap;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use dunlin_auth::network_of;
+use dunlin_auth::{AccessPolicy, network_of};
 use dunlin_time::{Monotonic, Now, WallTime};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub(crate) use self::failed_logins::FailedLogin;
 use self::failed_logins::{FailedLogins, Suspicion};
+pub use self::filter::{BanFilter, BanSubject, InvalidBanFilter};
+use self::filter_index::Stop;
+use self::filter_table::FilterTable;
 
 /// Maximum number of bans. If it is reached, a new ban replaces the expired or automatic one that ends first.
 pub const MAX_BANS: usize = 15_000;
@@ -47,19 +54,23 @@ pub enum BanTarget {
     Address(IpAddr),
     /// Clients with this client ID from this IPv4 address or IPv6 network.
     Device(Box<str>, IpAddr),
+    /// All clients that match a filter.
+    Filter(Arc<BanFilter>),
 }
 
 /// Reason why a kind and a value are not a [`BanTarget`]. The message starts with the invalid argument.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidBanTarget {
-    #[error("kind: must be client, user, address or device")]
+    #[error("kind: must be client, user, address, device or filter")]
     UnknownKind,
     #[error("value: missing")]
     MissingValue,
-    #[error("value: not an IP address; example: 192.0.2.7")]
+    #[error("value: not an IP address; example: 192.0.2.7, or 192.0.2.0/24 as a pattern")]
     Address,
     #[error("value: not a client ID with an address; example: pump@192.0.2.7")]
     Device,
+    #[error("value: {0}")]
+    Filter(#[from] InvalidBanFilter),
 }
 
 impl BanTarget {
@@ -86,17 +97,19 @@ impl BanTarget {
                     Some(BanTarget::Device(id.into(), network))
                 })
                 .ok_or(InvalidBanTarget::Device),
+            ("filter", text) => Ok(BanTarget::Filter(Arc::new(BanFilter::parse(text)?))),
             _ => Err(InvalidBanTarget::UnknownKind),
         }
     }
 
-    /// Returns the kind of ban target: `client`, `user`, `address` or `device`.
+    /// Returns the kind of ban target: `client`, `user`, `address`, `device` or `filter`.
     pub fn kind(&self) -> &'static str {
         match self {
             BanTarget::Client(_) => "client",
             BanTarget::User(_) => "user",
             BanTarget::Address(_) => "address",
             BanTarget::Device(..) => "device",
+            BanTarget::Filter(_) => "filter",
         }
     }
 }
@@ -111,6 +124,7 @@ impl fmt::Display for BanTarget {
             BanTarget::Device(id, address) => {
                 write!(f, "{id}@{address}{}", ipv6_prefix_length_suffix(*address))
             }
+            BanTarget::Filter(filter) => f.write_str(filter.as_str()),
         }
     }
 }
@@ -165,6 +179,8 @@ pub struct BanList {
     count: AtomicUsize,
     // Locked for each connecting client while there are bans.
     bans: Mutex<HashMap<BanTarget, Ban>>,
+    /// Filters of the entries in `bans`, which logins search without that lock.
+    filters: FilterTable,
     // Locked briefly to copy the rules when a remote client has sent a password or a connection ends abnormally.
     rules: Mutex<BanRules>,
     // Locked briefly when a remote client has sent a password.
@@ -251,15 +267,30 @@ impl BanList {
                 .map(|(target, _)| target.clone());
             bans.remove(&first.ok_or(TooManyBans)?);
         }
+        self.add_filter(target);
         bans.insert(target.clone(), ban.clone());
         self.count.store(bans.len(), Relaxed);
         self.changed.notify_one();
         Ok(())
     }
 
+    /// Call it with `bans` locked until the ban is inserted, or a rebuild could drop the filter as that of an ended ban.
+    fn add_filter(&self, target: &BanTarget) {
+        if let BanTarget::Filter(filter) = target {
+            self.filters.add(filter);
+        }
+    }
+
+    fn note_end_of_filter(&self, target: &BanTarget) {
+        if let BanTarget::Filter(filter) = target {
+            self.filters.note_end(filter);
+        }
+    }
+
     /// Adds a stored ban, even if the list is full.
     pub fn restore(&self, target: BanTarget, ban: Ban) {
         let mut bans = self.bans.lock();
+        self.add_filter(&target);
         bans.insert(target, ban);
         self.count.store(bans.len(), Relaxed);
     }
@@ -277,6 +308,7 @@ impl BanList {
     pub fn forget(&self, target: &BanTarget) {
         let mut bans = self.bans.lock();
         bans.remove(target);
+        self.note_end_of_filter(target);
         self.count.store(bans.len(), Relaxed);
     }
 
@@ -289,6 +321,7 @@ impl BanList {
         ban.version = ban.next_version(now).max(min_version);
         ban.until = Some(now);
         ban.updated_at = now;
+        self.note_end_of_filter(target);
         self.changed.notify_one();
         true
     }
@@ -345,7 +378,55 @@ impl BanList {
         let target = target();
         let bans = self.bans.lock();
         let ban = bans.get(&target).filter(|ban| !ban.is_expired(now))?;
-        Some(format!("this {} is banned: {}", target.kind(), ban.reason))
+        Some(match &target {
+            BanTarget::Filter(_) => format!("the filter {target} bans this client: {}", ban.reason),
+            _ => format!("this {} is banned: {}", target.kind(), ban.reason),
+        })
+    }
+
+    /// Returns whether there may be bans by filter.
+    pub fn has_filters(&self) -> bool {
+        self.filters.is_used()
+    }
+
+    /// Returns the reason why a filter bans a client, or `None` if none does. `access` is the policy of its listener.
+    pub fn reason_by_filter(
+        &self,
+        client: &BanSubject<'_>,
+        access: &AccessPolicy,
+        now: WallTime,
+    ) -> Option<String> {
+        if !self.has_filters() {
+            return None;
+        }
+        let mut reason = None;
+        let mut accept = |filter: &Arc<BanFilter>| {
+            reason = self.active_ban_reason(|| BanTarget::Filter(filter.clone()), now);
+            reason.is_some()
+        };
+        match self.filters.search(client, access, &mut accept) {
+            // Admitting the client would let a long client ID defeat a ban.
+            Err(Stop::TooCostly) => Some(
+                "checking this client against the bans by filter takes too long: shorten its client ID, user name or \
+                 attributes, or use fewer similar filters"
+                    .into(),
+            ),
+            Ok(()) | Err(Stop::Accepted) => reason,
+        }
+    }
+
+    /// Waits until bans by filter have changed. They apply at once, but are slow to check until [`Self::index_filters`].
+    pub async fn filters_changed(&self) {
+        self.filters.outdated().await;
+    }
+
+    /// Indexes the changed bans by filter. This can take tens of milliseconds, in which logins continue.
+    pub fn index_filters(&self, now: WallTime) {
+        self.filters.rebuild(|filter| {
+            let target = BanTarget::Filter(filter.clone());
+            let bans = self.bans.lock();
+            bans.get(&target).is_some_and(|ban| !ban.is_expired(now))
+        });
     }
 
     /// Returns the reason why an address or its network is banned, or `None` if it isn't.

@@ -3,22 +3,22 @@
 
 use std::task::{Context, Poll, Waker};
 
-use dunlin_auth::{AccessPolicy, network_of};
+use dunlin_auth::{AccessPolicy, Grant, Login, UserGeneration, network_of};
 use dunlin_codec::ReasonCode;
 use dunlin_metrics::Counter;
-use dunlin_router::MemoryPressure;
+use dunlin_router::{Labels, MemoryPressure};
 use dunlin_session::{Failure, Negotiated};
 use dunlin_topic::tenant;
 
-use crate::admission::bans::BanTarget;
+use crate::admission::bans::{BanSubject, BanTarget};
 use crate::connect::connecting::{ConnectingClient, Refusal};
 
 impl ConnectingClient {
-    /// Refuses a client whose address, client ID or user name is banned. Called before authentication, so that banned
-    /// clients can't test passwords, and again afterwards, because the user name may differ and bans may have been
-    /// added.
-    pub fn check_bans(&self, negotiated: &Negotiated, user: Option<&str>) -> Result<(), Refusal> {
+    /// Refuses an authenticated client if a ban applies to it. Called after each step that waits, because bans may have
+    /// been added.
+    pub fn check_bans(&self, negotiated: &Negotiated, grant: &Grant) -> Result<(), Refusal> {
         let access = self.listener.access.load();
+        let user = grant.username.as_deref();
         let tenant = tenant::of(&negotiated.client_id);
         if let Some((tenant, user)) = tenant.zip(user) {
             let now = self.worker.now().wall;
@@ -26,12 +26,21 @@ impl ConnectingClient {
                 .shared()
                 .warn_if_rule_or_ban_omits_tenant(&access, tenant, user, now);
         }
-        let user = user.map(|user| access.tenancy().full_name(tenant, user));
-        self.check_bans_of(negotiated, &negotiated.client_id, user.as_deref())
+        let full_name = user.map(|user| access.tenancy().full_name(tenant, user));
+        self.check_bans_of(negotiated, &negotiated.client_id, full_name.as_deref())?;
+        let subject = BanSubject {
+            tenant,
+            client_id: &negotiated.client_id,
+            user,
+            login: grant.login,
+            address: self.peer.address.map(|address| address.ip()),
+            labels: &self.labels,
+        };
+        self.check_filters(negotiated, &subject, &access)
     }
 
-    /// Like [`Self::check_bans`], but skips the client ID and the user name if their tenant is only known after the
-    /// login.
+    /// Like [`Self::check_bans`], but before authentication, so that banned clients can't test passwords. Skips the
+    /// client ID and the user name if their tenant is only known after the login, and filters on users and attributes.
     pub(super) fn check_bans_before_login(
         &self,
         access: &AccessPolicy,
@@ -52,7 +61,74 @@ impl ConnectingClient {
                 tenancy.full_name(tenancy.listener.as_deref(), user)
             }
         });
-        self.check_bans_of(negotiated, client_id, user.as_deref())
+        self.check_bans_of(negotiated, client_id, user.as_deref())?;
+        if !self.admission.bans().has_filters() {
+            return Ok(());
+        }
+        let is_replaced = self.listener.limits.load().client_id_from_username;
+        let subject = BanSubject {
+            tenant: tenancy.listener.as_deref(),
+            client_id: if is_replaced { "" } else { client_id },
+            user: None,
+            login: Login::Unknown,
+            address: self.peer.address.map(|address| address.ip()),
+            labels: &self.labels_before_login(),
+        };
+        self.check_filters(negotiated, &subject, access)
+    }
+
+    /// Refuses a client with wrong credentials as banned if a filter would ban it with the right ones. Different refusals
+    /// would reveal the right password.
+    pub(super) fn check_filters_after_denial(
+        &self,
+        access: &AccessPolicy,
+        negotiated: &Negotiated,
+        user: Option<&str>,
+    ) -> Result<(), Refusal> {
+        if !self.admission.bans().has_filters() {
+            return Ok(());
+        }
+        let tenancy = access.tenancy();
+        let Ok(tenant) = tenancy.choose(Login::Unknown, user, None) else {
+            return Ok(());
+        };
+        let is_replaced = self.listener.limits.load().client_id_from_username;
+        let own_id = user
+            .filter(|_| is_replaced)
+            .unwrap_or(&negotiated.client_id);
+        let prefixed_id = tenant.map(|name| tenant::client_id(name, own_id));
+        let subject = BanSubject {
+            tenant,
+            client_id: prefixed_id.as_deref().unwrap_or(own_id),
+            user,
+            login: Login::Managed(UserGeneration::default()),
+            address: self.peer.address.map(|address| address.ip()),
+            labels: &self.labels_before_login(),
+        };
+        self.check_filters(negotiated, &subject, access)
+    }
+
+    fn labels_before_login(&self) -> Labels {
+        Labels::of_login(&[], &[], self.event_properties.as_ref())
+    }
+
+    fn check_filters(
+        &self,
+        negotiated: &Negotiated,
+        subject: &BanSubject<'_>,
+        access: &AccessPolicy,
+    ) -> Result<(), Refusal> {
+        let bans = self.admission.bans();
+        if !bans.has_filters() {
+            return Ok(());
+        }
+        let limits = self.listener.limits.load();
+        // A wide filter must stop neither bridges nor the dashboard. Only the admin address assigns all client IDs.
+        if limits.is_bridge || limits.is_node || limits.always_assign_client_id {
+            return Ok(());
+        }
+        let reason = bans.reason_by_filter(subject, access, self.worker.now().wall);
+        refuse_if_banned(negotiated, reason)
     }
 
     pub(super) fn check_bans_of(
@@ -74,13 +150,7 @@ impl ConnectingClient {
             .or_else(|| {
                 user.and_then(|user| bans.active_ban_reason(|| BanTarget::User(user.into()), now))
             });
-        match reason {
-            Some(reason) => {
-                let failure = Failure::new(ReasonCode::Banned, reason);
-                Err(Refusal::new(negotiated, failure))
-            }
-            None => Ok(()),
-        }
+        refuse_if_banned(negotiated, reason)
     }
 
     /// Returns whether there is an offline session with queued messages that possibly belongs to this client. Only the
@@ -147,5 +217,15 @@ impl ConnectingClient {
             let failure = Failure::new(ReasonCode::QuotaExceeded, refused.as_str());
             Refusal::new(negotiated, failure)
         })
+    }
+}
+
+fn refuse_if_banned(negotiated: &Negotiated, reason: Option<String>) -> Result<(), Refusal> {
+    match reason {
+        Some(reason) => {
+            let failure = Failure::new(ReasonCode::Banned, reason);
+            Err(Refusal::new(negotiated, failure))
+        }
+        None => Ok(()),
     }
 }

@@ -221,7 +221,7 @@ impl ConnectingClient {
             session.disconnect(ReasonCode::UseAnotherServer, NODE_ISOLATED);
         }
         let user = principal.username();
-        if self.check_bans(negotiated, user).is_err() {
+        if self.check_bans(negotiated, grant).is_err() {
             let message = "the client was banned while it connected";
             dunlin_router::revoke(router, session, ReasonCode::AdministrativeAction, message);
         }

@@ -131,7 +131,7 @@ impl ConnectingClient {
         }
         self.check_certificate(&negotiated)?;
         // The search also waits until this node has the bans that it has missed.
-        self.check_bans(&negotiated, grant.username.as_deref())?;
+        self.check_bans(&negotiated, &grant)?;
         let login = AcceptedLogin {
             negotiated,
             grant,
@@ -363,6 +363,9 @@ impl ConnectingClient {
         {
             self.check_bans_of(negotiated, "", Some(user))?;
         }
+        if !matches!(denial, Denial::Unavailable(_)) {
+            self.check_filters_after_denial(access, negotiated, user)?;
+        }
         Ok(delay)
     }
 
@@ -376,7 +379,7 @@ impl ConnectingClient {
         if is_reserved_client_id(&negotiated.client_id) && !limits.is_bridge {
             return Err(Refusal::new(negotiated, reserved_client_id_failure()));
         }
-        self.check_bans(negotiated, grant.username.as_deref())?;
+        self.check_bans(negotiated, grant)?;
         negotiated
             .check_connack_size(grant.data.as_deref())
             .map_err(|failure| Refusal::new(negotiated, failure))

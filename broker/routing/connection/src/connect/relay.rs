@@ -140,6 +140,7 @@ impl ConnectingClient {
             relay.checked = can_change.then(|| RelayedClient {
                 client_id: negotiated.client_id.to_string(),
                 user: grant.username.clone(),
+                login: grant.login,
                 version: negotiated.version,
                 password_version: grant.password_version,
             });

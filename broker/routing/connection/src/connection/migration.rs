@@ -10,6 +10,7 @@ use dunlin_router::ports::Urgency;
 use dunlin_session::Failure;
 
 use crate::address_change::AddressChange;
+use crate::admission::bans::BanSubject;
 use crate::client::Client;
 use crate::connection::Connection;
 
@@ -41,8 +42,10 @@ fn move_client(connection: &mut Connection, to: SocketAddr) -> Result<(), Failur
     } = connection;
     let before = client.session.client_info();
     let change = AddressChange {
-        client_id: client.permissions.principal.client_id(),
-        user: client.permissions.principal.username(),
+        client: BanSubject {
+            address: Some(to.ip()),
+            ..BanSubject::of_session(&client.session.client_id, &before)
+        },
         from: before.address(),
         to,
         was_local: before.is_local,

@@ -143,7 +143,8 @@ impl Connection {
         self.check_deadlines(turn)?;
         self.resume_delayed_packets(turn)?;
         let read = self.read(turn)?;
-        self.reauthentication.poll(&mut self.client, turn)?;
+        self.reauthentication
+            .poll(&mut self.client, &self.admission, turn)?;
         // `resume_delayed_packets` is called again to register a waker for packets that have just started to wait because of
         // back-pressure.
         self.resume_delayed_packets(turn)?;

@@ -34,7 +34,7 @@ impl Authenticator for BanningAuthenticator {
     }
 }
 
-fn ban(admissions: &Admissions, target: BanTarget) {
+pub fn ban(admissions: &Admissions, target: BanTarget) {
     let ban = Ban {
         until: None,
         reason: "it is broken".into(),
@@ -85,18 +85,76 @@ async fn a_client_banned_during_authentication_is_refused() {
     LocalSet::new().run_until(test).await;
 }
 
+pub fn filter(text: &str) -> BanTarget {
+    BanTarget::parse("filter", text).unwrap()
+}
+
+#[tokio::test]
+async fn a_filter_on_the_address_applies_before_authentication_and_one_on_the_user_after_it() {
+    let test = async {
+        for (text, is_authenticated) in [("address=127.0.0.0/8", false), ("user_pattern=a*", true)]
+        {
+            let witness = Arc::new(BanningAuthenticator::default());
+            let access = AccessPolicy::allow_all().with_authenticator(witness.clone());
+            let broker = Broker::with_access(access);
+            ban(&broker.admissions, filter(text));
+            *witness.0.lock() = Some((broker.admissions.clone(), filter("user=eve")));
+            assert_eq!(connect(&broker).await, 5);
+            assert_eq!(witness.0.lock().is_none(), is_authenticated, "{text}");
+        }
+    };
+    LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test]
+async fn a_filter_ignores_a_client_id_that_the_user_name_replaces() {
+    let test = async {
+        let access =
+            AccessPolicy::allow_all().with_authenticator(Arc::new(BanningAuthenticator::default()));
+        let broker = Broker::with_access(access);
+        broker.context.limits.store(Arc::new(ConnectionLimits {
+            client_id_from_username: true,
+            ..ConnectionLimits::default()
+        }));
+        ban(&broker.admissions, filter("client_id=?"));
+        assert_eq!(connect(&broker).await, 0);
+        ban(&broker.admissions, filter("client_id=ad?"));
+        assert_eq!(connect(&broker).await, 5);
+    };
+    LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test]
+async fn no_filter_applies_to_the_admin_address() {
+    let test = async {
+        let broker = Broker::with_access(AccessPolicy::allow_all());
+        ban(&broker.admissions, filter("client_id=*"));
+        assert_eq!(connect(&broker).await, 5);
+        broker.context.limits.store(Arc::new(ConnectionLimits {
+            always_assign_client_id: true,
+            ..ConnectionLimits::default()
+        }));
+        assert_eq!(connect(&broker).await, 0);
+    };
+    LocalSet::new().run_until(test).await;
+}
+
 #[tokio::test]
 async fn a_wrong_password_is_not_revealed_after_a_ban() {
     let test = async {
-        let slow = Arc::new(BanningAuthenticator::default());
-        let broker =
-            Broker::with_access(AccessPolicy::allow_all().with_authenticator(slow.clone()));
-        let target = BanTarget::Address([127, 0, 0, 1].into());
-        *slow.0.lock() = Some((broker.admissions.clone(), target));
-        let mut stream = TcpStream::connect(broker.address).await.unwrap();
-        let connect = b"\x10\x16\0\x04MQTT\x05\xC2\0\0\0\0\x01a\0\x03ada\0\x01x";
-        stream.write_all(connect).await.unwrap();
-        assert_eq!(read(&mut stream, 4).await[3], 0x8A);
+        for target in [
+            BanTarget::Address([127, 0, 0, 1].into()),
+            filter("user_pattern=a*"),
+        ] {
+            let slow = Arc::new(BanningAuthenticator::default());
+            let broker =
+                Broker::with_access(AccessPolicy::allow_all().with_authenticator(slow.clone()));
+            *slow.0.lock() = Some((broker.admissions.clone(), target));
+            let mut stream = TcpStream::connect(broker.address).await.unwrap();
+            let connect = b"\x10\x16\0\x04MQTT\x05\xC2\0\0\0\0\x01a\0\x03ada\0\x01x";
+            stream.write_all(connect).await.unwrap();
+            assert_eq!(read(&mut stream, 4).await[3], 0x8A);
+        }
     };
     LocalSet::new().run_until(test).await;
 }

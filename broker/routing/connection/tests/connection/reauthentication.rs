@@ -10,6 +10,7 @@ use dunlin_connection::PreAuthenticated;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
+use crate::bans::{ban, filter};
 use crate::broker::{Broker, read};
 use crate::permission::{packet, run};
 
@@ -62,6 +63,24 @@ async fn a_reauthentication_replaces_the_attributes_but_reveals_no_credentials()
             let labels = broker.router.session("c").unwrap().client_info().labels;
             assert_eq!(Vec::from_iter(labels.attributes()), [("code", code)]);
         }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_ban_applies_to_the_attributes_of_a_reauthentication() {
+    run(async {
+        let access = AccessPolicy::allow_all().with_authenticator(Arc::new(LabellingAuthenticator));
+        let broker = Broker::with_access(access);
+        ban(&broker.admissions, filter("attribute=code=98"));
+        let mut stream = TcpStream::connect(broker.address).await.unwrap();
+        let connect = b"\x10\x16\0\x04MQTT\x05\x02\0\0\x08\x15\0\x01m\x16\0\x01a\0\x01c";
+        stream.write_all(connect).await.unwrap();
+        assert_eq!(packet(&mut stream).await[3], 0);
+        let auth = b"\xF0\x0A\x19\x08\x15\0\x01m\x16\0\x01b";
+        stream.write_all(auth).await.unwrap();
+        let disconnect = packet(&mut stream).await;
+        assert_eq!((disconnect[0], disconnect[2]), (0xE0, 0x98));
     })
     .await;
 }

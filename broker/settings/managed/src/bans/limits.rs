@@ -47,6 +47,7 @@ fn weight(target: &BanTarget, ban: &Ban) -> usize {
     let value_bytes = match target {
         BanTarget::Client(name) | BanTarget::User(name) => name.len(),
         BanTarget::Address(_) | BanTarget::Device(..) => target.to_string().len(),
+        BanTarget::Filter(filter) => filter.as_str().len(),
     };
     (value_bytes + ban.reason.len()).div_ceil(UNIT_BYTES)
 }

@@ -15,6 +15,7 @@ pub fn to_record(who: &BanTarget, ban: &Ban) -> BanRecord {
         tenant: ban.tenant.clone(),
         since_at: ban.updated_at.0,
         version: (ban.version != ban.updated_at.0).then_some(ban.version),
+        warning: None,
     }
 }
 

@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_catalog::bans::StoredBan;
-use dunlin_catalog::{Catalog, CatalogStore, CommitError};
+use dunlin_catalog::{Catalog, CatalogStore, CommitError, Kind};
 use dunlin_config::{LoadedConfig, StoreKind};
-use dunlin_connection::{Admissions, Ban, BanList, BanTarget};
+use dunlin_connection::{Admissions, Ban, BanList, BanTarget, LabelCondition};
 use dunlin_router::Router;
 use tokio::sync::Notify;
-use tokio::task::spawn_local;
+use tokio::task::{spawn_blocking, spawn_local};
 use tokio::time::sleep;
 
 use super::file::{self, BanFile, BansError};
@@ -26,6 +26,8 @@ use super::limits::{self, BanLimit};
 
 /// Time between a change of the table and the write of the file in the background.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+/// Pause after bans by filter were indexed, so that a series of requests shares the next rebuild.
+const INDEX_INTERVAL: Duration = Duration::from_millis(100);
 
 type TableEntries = Vec<(BanTarget, Ban)>;
 
@@ -42,7 +44,7 @@ pub struct BanStore {
     changed: RefCell<HashSet<BanTarget>>,
     /// Targets whose bans in the catalog have an end.
     temporary: RefCell<HashSet<BanTarget>>,
-    /// Targets that other nodes have banned, and whose clients have yet to be disconnected.
+    /// Targets whose clients have yet to be disconnected: other nodes have banned them, or users have new attributes.
     arrived: RefCell<HashSet<BanTarget>>,
     has_arrivals: Notify,
 }
@@ -97,14 +99,18 @@ impl BanStore {
         // The bans from before the start were logged, and their clients disconnected, by an earlier process.
         store.mirror();
         let weak = Rc::downgrade(&store);
-        store.catalog.observe(move |_| {
+        store.catalog.observe(move |update| {
             let Some(store) = weak.upgrade() else { return };
+            if update.changed.contains(Kind::Profile) {
+                store.announce_bans_of_new_attributes(update.catalog);
+            }
             for (target, ban) in store.mirror() {
                 ban.log(&target, None, store.router.read_clock().wall);
                 store.announce(target);
             }
         });
         spawn_local(store.clone().save_on_change());
+        spawn_local(store.clone().index_on_change());
         Ok((store, restored))
     }
 
@@ -146,7 +152,7 @@ impl BanStore {
         }
     }
 
-    /// Waits for bans that were set on other nodes, and returns their targets.
+    /// Waits for bans that were set on other nodes or apply to further users, and returns their targets.
     pub async fn next_arrivals(&self) -> HashSet<BanTarget> {
         self.has_arrivals.notified().await;
         self.arrived.take()
@@ -201,6 +207,35 @@ impl BanStore {
     fn announce(&self, target: BanTarget) {
         self.arrived.borrow_mut().insert(target);
         self.has_arrivals.notify_one();
+    }
+
+    /// Announces the bans by filter that existing users may match since their attributes have changed.
+    fn announce_bans_of_new_attributes(&self, catalog: &Catalog) {
+        if !self.table().has_filters() {
+            return;
+        }
+        let changed = catalog.attributes_set_since(&self.mirrored.borrow());
+        if changed.as_ref().is_some_and(Vec::is_empty) {
+            return;
+        }
+        let mut filters = Vec::new();
+        let now = self.router.now().wall;
+        self.table().for_each_active(now, |target, _| {
+            if let BanTarget::Filter(filter) = target {
+                filters.push(filter.clone());
+            }
+        });
+        let may_be_met = |condition: &LabelCondition| {
+            let is_met = |&(name, value): &(&str, &str)| {
+                name == condition.name && condition.matches(Some(value))
+            };
+            changed.as_ref().is_none_or(|all| all.iter().any(is_met))
+        };
+        for filter in filters {
+            if filter.conditions().attributes().iter().any(may_be_met) {
+                self.announce(BanTarget::Filter(filter));
+            }
+        }
     }
 
     fn pending(&self, catalog: &Catalog) -> TableEntries {
@@ -332,6 +367,19 @@ impl BanStore {
             }
         }
         self.changed.borrow().len() < count
+    }
+
+    async fn index_on_change(self: Rc<Self>) {
+        loop {
+            self.table().filters_changed().await;
+            let admissions = self.admissions.clone();
+            let now = self.router.now().wall;
+            let index = move || admissions.bans().index_filters(now);
+            if let Err(error) = spawn_blocking(index).await {
+                tracing::error!(%error, "cannot index the bans by filter; they apply, but slow down logins");
+            }
+            sleep(INDEX_INTERVAL).await;
+        }
     }
 
     async fn save_on_change(self: Rc<Self>) {

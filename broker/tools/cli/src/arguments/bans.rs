@@ -6,6 +6,8 @@ use clap::{Args, Subcommand};
 use dunlin_config::schema::scalar::Scalar;
 
 use super::api::ApiOptions;
+use super::confirmation::Confirmation;
+use super::operator::ClientConditions;
 
 /// Subcommands of `dunlin bans`.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
@@ -23,6 +25,8 @@ pub enum BansCommand {
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
         #[command(flatten)]
+        confirmation: Confirmation,
+        #[command(flatten)]
         api: ApiOptions,
     },
     /// Lift a manual or automatic ban
@@ -37,11 +41,19 @@ pub enum BansCommand {
 /// Clients to which a ban applies.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct BanTarget {
-    /// Kind of ban; a device is a client ID from one address
-    #[arg(value_parser = ["client", "user", "address", "device"])]
+    /// Kind of ban; a device is a client ID from one address, and a filter has options such as --property
+    #[arg(value_parser = ["client", "user", "address", "device", "filter"])]
     pub kind: String,
-    /// Client ID, user name, IP address, or CLIENT@ADDRESS for a device
-    pub value: String,
+    /// Client ID, user name, IP address, CLIENT@ADDRESS for a device, or a filter as `dunlin bans list` shows it
+    pub value: Option<String>,
+    /// The value is a pattern with * and ?, or a range such as 10.0.0.0/8
+    #[arg(long, requires = "value")]
+    pub pattern: bool,
+    /// The value is exactly one name, even if it contains *
+    #[arg(long, requires = "value", conflicts_with = "pattern")]
+    pub literal: bool,
+    #[command(flatten)]
+    pub conditions: Box<ClientConditions>,
 }
 
 fn parse_duration_seconds(text: &str) -> Result<u32, &'static str> {

@@ -66,7 +66,7 @@ pub fn is_user_of(admin: &Admin, user: &str, name: &str) -> bool {
     !listed.any(|other| other == user)
 }
 
-/// Lifts the bans of a tenant's client IDs and users, and returns their number.
+/// Lifts the bans of a tenant's client IDs, users and filters, and returns their number.
 fn lift_bans(admin: &Admin, name: &str) -> u64 {
     let policies = admin.listeners.borrow().policies();
     // Without tenants, `pi@home` is an ordinary user name.
@@ -83,6 +83,11 @@ fn lift_bans(admin: &Admin, name: &str) -> u64 {
             has_users && !remains && is_user_of(admin, user, name)
         }
         BanTarget::Address(_) => false,
+        BanTarget::Filter(filter) => {
+            let of_ids = filter.conditions().client_id();
+            let of_ids = of_ids.and_then(|pattern| tenant::of(pattern.prefix()));
+            filter.tenant().or(of_ids) == Some(name)
+        }
     };
     let bans = admin.admissions.bans();
     let now = admin.router.now().wall;

@@ -1,3 +1,6 @@
+use dunlin_auth::Login;
+use dunlin_router::Labels;
+
 use super::*;
 
 const RULES: BanRules = BanRules {
@@ -111,6 +114,50 @@ fn a_ban_target_is_parsed_from_its_kind_and_value() {
         );
     }
     assert!(BanTarget::parse("device", "pump").is_err());
+}
+
+#[test]
+fn a_filter_bans_the_clients_of_its_tenant_while_it_is_active() {
+    let bans = bans();
+    let target = BanTarget::parse("filter", "tenant=acme&property=fw=1.*").unwrap();
+    let ban = |second| Ban {
+        until: Some(at(second + 60).wall),
+        reason: "it is broken".into(),
+        operator: Some("ada".into()),
+        tenant: Some("acme".into()),
+        updated_at: at(second).wall,
+        version: 1,
+    };
+    let reason = |tenant, firmware, second| {
+        let client = BanSubject {
+            tenant,
+            client_id: "pump",
+            user: None,
+            login: Login::Unknown,
+            address: None,
+            labels: &Labels::new([], [("fw", firmware)]),
+        };
+        bans.reason_by_filter(&client, &AccessPolicy::allow_all(), at(second).wall)
+    };
+    bans.add(target.clone(), ban(0), None).unwrap();
+    // The results are the same without and with the index.
+    for _ in 0..2 {
+        assert_eq!(
+            reason(Some("acme"), "1.2", 0).as_deref(),
+            Some("the filter tenant=acme&property=fw=1.* bans this client: it is broken")
+        );
+        assert_eq!(reason(Some("acme"), "2.0", 0), None);
+        assert_eq!(reason(Some("other"), "1.2", 0), None);
+        assert_eq!(reason(None, "1.2", 0), None);
+        assert_eq!(reason(Some("acme"), "1.2", 60), None);
+        bans.index_filters(at(0).wall);
+    }
+    assert!(bans.lift(&target, at(1).wall, 0));
+    assert_eq!(reason(Some("acme"), "1.2", 1), None);
+    bans.index_filters(at(1).wall);
+    assert!(!bans.has_filters());
+    bans.add(target, ban(2), None).unwrap();
+    assert!(reason(Some("acme"), "1.2", 2).is_some());
 }
 
 #[test]

@@ -7,20 +7,23 @@
 //! relaying node does, it can't tell that a new client has used the old one.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use dunlin_auth::{AccessPolicy, PasswordVersion};
+use dunlin_auth::{AccessPolicy, Login, PasswordVersion};
 use dunlin_codec::{Disconnect, Packet, ReasonCode, Version, encode};
 use dunlin_metrics::Incident;
 use dunlin_session::Failure;
+use dunlin_topic::tenant;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::boundaries::PacketBoundaries;
 use crate::address_change::{AddressChange, check_bans};
+use crate::admission::bans::BanSubject;
 use crate::connect::connecting::ConnectingClient;
 
 /// Interval at which new bans are applied to a relayed client that has moved.
@@ -30,6 +33,7 @@ const BAN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct RelayedClient {
     pub client_id: String,
     pub user: Option<String>,
+    pub login: Login,
     pub version: Version,
     pub password_version: Option<PasswordVersion>,
 }
@@ -129,13 +133,22 @@ impl<'a> CheckedStream<'a> {
             admission,
             listener,
             worker,
+            labels,
             ..
         } = &mut *self.connection;
-        let client_id = &self.client.client_id;
+        let client = &self.client;
+        let labels = &*labels;
+        let subject_at = |address: SocketAddr| BanSubject {
+            tenant: tenant::of(&client.client_id),
+            client_id: &client.client_id,
+            user: client.user.as_deref(),
+            login: client.login,
+            address: Some(address.ip()),
+            labels,
+        };
         if let Poll::Ready(to) = stream.poll_address_change(context) {
             let change = AddressChange {
-                client_id,
-                user: self.client.user.as_deref(),
+                client: subject_at(to),
                 from: peer.address.replace(to),
                 to,
                 was_local: peer.is_loopback,
@@ -149,7 +162,7 @@ impl<'a> CheckedStream<'a> {
         }
         if let (Some(checks), Some(address)) = (&mut self.ban_checks, peer.address) {
             while checks.poll_tick(context).is_ready() {
-                check_bans(client_id, address.ip(), admission, worker)?;
+                check_bans(&subject_at(address), admission, listener, worker)?;
             }
         }
         Ok(())

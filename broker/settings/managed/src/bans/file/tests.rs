@@ -37,6 +37,14 @@ const FILE: &str = r#"[
     "reason": "by the operator",
     "by": "ada",
     "since_at": 5
+  },
+  {
+    "kind": "filter",
+    "value": "tenant=acme&property=fw=1.*",
+    "until_at": null,
+    "reason": "by the operator",
+    "by": "ada",
+    "since_at": 5
   }
 ]"#;
 
@@ -70,6 +78,7 @@ fn bans() -> Vec<(BanTarget, Ban)> {
         (BanTarget::User("bob".into()), automatic),
         manual(BanTarget::Address(address)),
         manual(BanTarget::Device("pump".into(), address)),
+        manual(BanTarget::parse("filter", "tenant=acme&property=fw=1.*").expect("a filter")),
     ];
     for (who, _) in &bans {
         match who {
@@ -77,7 +86,8 @@ fn bans() -> Vec<(BanTarget, Ban)> {
             BanTarget::Client(_)
             | BanTarget::User(_)
             | BanTarget::Address(_)
-            | BanTarget::Device(..) => {}
+            | BanTarget::Device(..)
+            | BanTarget::Filter(_) => {}
         }
     }
     bans
