@@ -33,21 +33,6 @@ curl -H "Authorization: Bearer $TOKEN" http://127.0.0.1:9883/api/v1/clients
 """
 
 PREFIX = "/api/v1/"
-# Chapters by the first level of the path. Any other first level gets a chapter of its own.
-CHAPTERS = {
-    "Status": ["overview", "stats", "events", "listeners", "config", "reload", "backup", "openapi.json"],
-    "Alarms and history": ["alarms", "history"],
-    "Clients": ["clients", "client", "subscriptions", "bans"],
-    "Messages and topics": ["publish", "retained", "topics"],
-    "Queues": ["queues"],
-    "Streams": ["streams"],
-    "Diagnosis": ["explain", "drops", "trace", "recipients"],
-    "Users and access rules": ["access", "users", "acl"],
-    "Bridges and plugins": ["bridges", "plugins", "rules"],
-    "Managed settings": ["settings"],
-    "Sign-in and audit": ["me", "sign-out", "sign-ins", "tokens", "audit"],
-    "Cluster and nodes": ["cluster", "nodes"],
-}
 # Chapters for the objects of exactly these other chapters.
 JOINT_CHAPTERS = {"Queues and streams": ["Queues", "Streams"]}
 # Chapter for all other objects that several chapters use.
@@ -171,12 +156,12 @@ def share_fields(schemas: Schemas, operations: dict[str, dict[str, Any]]) -> Non
 def reference(openapi: str) -> Reference:
     document = json.loads(openapi)
     schemas = Schemas(document)
-    titles = {level: title for title, levels in CHAPTERS.items() for level in levels}
+    titles = {level: tag["name"] for tag in document["tags"] for level in tag["x-levels"]}
     levels = {path: path.removeprefix(PREFIX).split("/")[0] for path in document["paths"]}
     ranks = {level: rank for rank, level in enumerate(titles)}
     operations = {
         f"{method.upper()} {path}": operation
-        for path in sorted(levels, key=lambda path: (ranks.get(levels[path], len(ranks)), path))
+        for path in sorted(levels, key=lambda path: (ranks[levels[path]], path))
         for method, operation in sorted(document["paths"][path].items(), key=lambda entry: (entry[0] != "get", entry[0]))
     }
     share_fields(schemas, operations)
@@ -187,7 +172,7 @@ def reference(openapi: str) -> Reference:
     errors = set()
     for name, operation in operations.items():
         level = levels[name.split()[1]]
-        title = titles.get(level, level.capitalize())
+        title = titles[level]
         chapters.setdefault(title, Chapter(title)).sections.append(request(schemas, f"`{name}`", operation, common))
         overview.setdefault(title, {}).setdefault(level, f"[`{level}`](#{anchor(name)})")
         error = operation["responses"]["default"]["content"]["application/json"]["schema"]

@@ -227,7 +227,10 @@ mod tests {
     use super::*;
 
     fn arguments(pattern: &'static str, path: &str) -> Option<Vec<(&'static str, String)>> {
-        plain(Operation::get(pattern, ""), async |_: &Call| Ok(NoContent)).match_path(path)
+        plain(Operation::get("", pattern, ""), async |_: &Call| {
+            Ok(NoContent)
+        })
+        .match_path(path)
     }
 
     #[test]

@@ -12,32 +12,36 @@ use crate::operation::{Operation, Role};
 use crate::parameter::{AFTER, LIMIT, NODE, Parameter};
 
 pub const STATUS: Operation<(), Access> = Operation::get(
+    "get_access",
     "access",
     "Version and number of managed users and rules, and the listeners to which they apply",
 )
 .open_to_tenants()
 .parameters(&[NODE, AWAITED_VERSION]);
 
-pub const USERS: Operation<(), Users> =
-    Operation::get("users", "Managed users and the users of password files")
-        .open_to_tenants()
-        .parameters(&[SEARCH, ATTRIBUTE, USES_OLD_PASSWORD, LIMIT, AFTER, NODE]);
+pub const USERS: Operation<(), Users> = Operation::get(
+    "list_users",
+    "users",
+    "Managed users and the users of password files",
+)
+.open_to_tenants()
+.parameters(&[SEARCH, ATTRIBUTE, USES_OLD_PASSWORD, LIMIT, AFTER, NODE]);
 
 pub const SHOW_USER: Operation<(), User> = Operation::get(
+    "get_user",
     "users/{name}",
     "User with its attributes, its dates and the state of its passwords",
 )
 .open_to_tenants();
 
 pub const CREATE_USER: Operation<NewUser, UserAdded> =
-    Operation::post("users", "Create a managed user")
+    Operation::post("create_user", "users", "Create a managed user")
         .role(Role::Admin)
         .open_to_tenants()
         .parameters(&[VERSION])
         .audit_request_fields(&["name"]);
 
-pub const SET_PASSWORD: Operation<NewPassword, PasswordChanged> = Operation::post(
-    "users/{name}",
+pub const SET_PASSWORD: Operation<NewPassword, PasswordChanged> = Operation::post("set_password", "users/{name}",
     "Change the password of a managed user. Clients with the old one are disconnected when it stops working",
 )
 .role(Role::Admin)
@@ -45,6 +49,7 @@ pub const SET_PASSWORD: Operation<NewPassword, PasswordChanged> = Operation::pos
 .parameters(&[VERSION]);
 
 pub const CHANGE_USER: Operation<UserChanges, AccessChanged> = Operation::patch(
+    "update_user",
     "users/{name}",
     "Change the attributes or the expiry of a managed user, or end its old password",
 )
@@ -53,6 +58,7 @@ pub const CHANGE_USER: Operation<UserChanges, AccessChanged> = Operation::patch(
 .parameters(&[VERSION]);
 
 pub const DELETE_USER: Operation<(), UserDeleted> = Operation::delete(
+    "delete_user",
     "users/{name}",
     "Delete a managed user with its connections, sessions and managed rules",
 )
@@ -60,20 +66,23 @@ pub const DELETE_USER: Operation<(), UserDeleted> = Operation::delete(
 .open_to_tenants()
 .parameters(&[VERSION]);
 
-pub const RULES: Operation<(), Rules> =
-    Operation::get("acl", "Managed rules and the rules of ACL files")
-        .open_to_tenants()
-        .parameters(&[SEARCH, LIMIT, AFTER, NODE]);
+pub const RULES: Operation<(), Rules> = Operation::get(
+    "list_rules",
+    "acl",
+    "Managed rules and the rules of ACL files",
+)
+.open_to_tenants()
+.parameters(&[SEARCH, LIMIT, AFTER, NODE]);
 
 pub const CREATE_RULE: Operation<RuleRecord, RuleCreated> =
-    Operation::post("acl", "Create a managed rule")
+    Operation::post("create_rule", "acl", "Create a managed rule")
         .role(Role::Admin)
         .open_to_tenants()
         .parameters(&[VERSION, CONFIRM])
         .audit_request_fields(&["user", "clients", "access", "topic"]);
 
 pub const DELETE_RULE: Operation<(), AccessChanged> =
-    Operation::delete("acl/{rule}", "Delete a managed rule")
+    Operation::delete("delete_rule", "acl/{rule}", "Delete a managed rule")
         .role(Role::Admin)
         .open_to_tenants()
         .parameters(&[VERSION, CONFIRM]);

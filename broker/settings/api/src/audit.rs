@@ -5,6 +5,7 @@ use crate::parameter::{LIMIT, Parameter, ParameterType};
 use crate::response::Anything;
 
 pub const LIST: Operation<(), AuditPage> = Operation::get(
+    "list_audit_entries",
     "audit",
     "Changes, exports, sign-ins and refused requests of all nodes, newest first",
 )
@@ -13,6 +14,7 @@ pub const LIST: Operation<(), AuditPage> = Operation::get(
 .parameters(PARAMETERS);
 
 pub const EXCHANGE: Operation<Anything, Anything> = Operation::post(
+    "exchange_audit_entries",
     "audit/exchange",
     "Audit entries that another node lacks; only for nodes",
 )

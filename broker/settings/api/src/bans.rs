@@ -7,12 +7,14 @@ use crate::clients::{CONFIRM, FILTER, Preview, filter_and};
 use crate::operation::Operation;
 use crate::parameter::{NODE, Parameter};
 
-pub const LIST: Operation<(), Bans> = Operation::get("bans", "Bans with their expiry and reason")
-    .open_to_tenants()
-    .parameters(&[NODE, ALL])
-    .on_all_nodes();
+pub const LIST: Operation<(), Bans> =
+    Operation::get("list_bans", "bans", "Bans with their expiry and reason")
+        .open_to_tenants()
+        .parameters(&[NODE, ALL])
+        .on_all_nodes();
 
 pub const ADD: Operation<Request, BanSet> = Operation::post(
+    "create_ban",
     "bans",
     "Ban a client ID, a user name, an address, or a client ID from an address",
 )
@@ -22,6 +24,7 @@ pub const ADD: Operation<Request, BanSet> = Operation::post(
 .audit_request_fields(&["kind", "value", "pattern", "seconds", "reason"]);
 
 pub const ADD_MATCHING: Operation<BanTerms, BanSet> = Operation::post(
+    "ban_clients",
     "bans/matching",
     "Ban all clients that match a filter, now or later",
 )
@@ -30,14 +33,18 @@ pub const ADD_MATCHING: Operation<BanTerms, BanSet> = Operation::post(
 .or_question::<Preview>()
 .audit_request_fields(&["seconds", "reason"]);
 
-pub const LIFT: Operation<(), Told> = Operation::delete("bans/{kind}/{value}", "Lift a ban")
-    .open_to_tenants()
-    .parameters(&[AUTOMATIC, PATTERN]);
-
-pub const LIFT_MATCHING: Operation<(), Told> =
-    Operation::delete("bans/matching", "Lift the ban with exactly this filter")
+pub const LIFT: Operation<(), Told> =
+    Operation::delete("delete_ban", "bans/{kind}/{value}", "Lift a ban")
         .open_to_tenants()
-        .parameters(&FILTER);
+        .parameters(&[AUTOMATIC, PATTERN]);
+
+pub const LIFT_MATCHING: Operation<(), Told> = Operation::delete(
+    "unban_clients",
+    "bans/matching",
+    "Lift the ban with exactly this filter",
+)
+.open_to_tenants()
+.parameters(&FILTER);
 
 const ADD_MATCHING_PARAMETERS: &[Parameter] = filter_and![CONFIRM];
 pub const ALL: Parameter = Parameter::flag(

@@ -6,6 +6,7 @@ use crate::operation::{Audit, Operation};
 use crate::parameter::{LIMIT, NODE};
 
 pub const PURGE: Operation<(), Purged> = Operation::post(
+    "purge_bridge",
     "bridges/{name}/purge",
     "Delete the queued messages of a bridge, webhook or connector",
 )
@@ -13,6 +14,7 @@ pub const PURGE: Operation<(), Purged> = Operation::post(
 .on_all_nodes();
 
 pub const LIST: Operation<(), Bridges> = Operation::get(
+    "list_bridges",
     "bridges",
     "Bridges, webhooks and connectors with their state and queue",
 )
@@ -20,6 +22,7 @@ pub const LIST: Operation<(), Bridges> = Operation::get(
 .on_all_nodes();
 
 pub const RECONNECT: Operation<(), ()> = Operation::post(
+    "reconnect_bridge",
     "bridges/{name}/reconnect",
     "Restart a bridge, webhook or connector",
 )
@@ -27,6 +30,7 @@ pub const RECONNECT: Operation<(), ()> = Operation::post(
 .on_all_nodes();
 
 pub const SKIP: Operation<(), Skipped> = Operation::post(
+    "skip_bridge_message",
     "bridges/{name}/skip",
     "Skip the message that blocks a bridge, webhook or connector",
 )
@@ -34,6 +38,7 @@ pub const SKIP: Operation<(), Skipped> = Operation::post(
 .on_all_nodes();
 
 pub const DEAD_LETTERS: Operation<(), DeadLetters> = Operation::get(
+    "list_bridge_dead_letters",
     "bridges/{name}/dead-letters",
     "Dead letters of a bridge, webhook or connector",
 )
@@ -41,12 +46,14 @@ pub const DEAD_LETTERS: Operation<(), DeadLetters> = Operation::get(
 .audit(Audit::Export);
 
 pub const RETRY: Operation<DeadLetterSelection, Retried> = Operation::post(
+    "retry_bridge_dead_letters",
     "bridges/{name}/dead-letters/retry",
     "Move dead letters to the end of the queue of their bridge, webhook or connector",
 )
 .audit_request_fields(&["all", "ids"]);
 
 pub const DISCARD: Operation<DeadLetterSelection, Deleted> = Operation::post(
+    "delete_bridge_dead_letters",
     "bridges/{name}/dead-letters/delete",
     "Delete dead letters of a bridge, webhook or connector",
 )

@@ -15,12 +15,14 @@ macro_rules! filter_and {
 }
 pub(crate) use filter_and;
 
-pub const LIST: Operation<(), Clients> = Operation::get("clients", "Clients with their rates")
-    .open_to_tenants()
-    .parameters(LIST_PARAMETERS)
-    .on_all_stores();
+pub const LIST: Operation<(), Clients> =
+    Operation::get("list_clients", "clients", "Clients with their rates")
+        .open_to_tenants()
+        .parameters(LIST_PARAMETERS)
+        .on_all_stores();
 
 pub const DISCONNECT_MATCHING: Operation<(), Disconnected> = Operation::delete(
+    "disconnect_clients",
     "clients",
     "Disconnect all clients that match a filter (0x98)",
 )
@@ -30,40 +32,55 @@ pub const DISCONNECT_MATCHING: Operation<(), Disconnected> = Operation::delete(
 .audit_response_fields(&["disconnected", "deleted", "failed", "missing"]);
 
 pub const SHOW: Operation<(), ClientDetails> =
-    Operation::get("clients/{id}", "One client and its session")
+    Operation::get("get_client", "clients/{id}", "One client and its session")
         .open_to_tenants()
         .parameters(&[NODE])
         .on_all_stores();
 
-pub const DISCONNECT: Operation<(), ()> =
-    Operation::delete("clients/{id}", "Disconnect a client (0x98)")
-        .open_to_tenants()
-        .parameters(&[SESSION, NODE])
-        .on_all_stores();
+pub const DISCONNECT: Operation<(), ()> = Operation::delete(
+    "disconnect_client",
+    "clients/{id}",
+    "Disconnect a client (0x98)",
+)
+.open_to_tenants()
+.parameters(&[SESSION, NODE])
+.on_all_stores();
 
-pub const SHOW_BY_QUERY: Operation<(), ClientDetails> =
-    Operation::get("client", "One client, with its ID as a parameter")
-        .open_to_tenants()
-        .parameters(&[ID, NODE])
-        .on_all_stores();
+pub const SHOW_BY_QUERY: Operation<(), ClientDetails> = Operation::get(
+    "get_client_by_query",
+    "client",
+    "One client, with its ID as a parameter",
+)
+.open_to_tenants()
+.parameters(&[ID, NODE])
+.on_all_stores();
 
-pub const DISCONNECT_BY_QUERY: Operation<(), ()> =
-    Operation::delete("client", "Disconnect a client, with its ID as a parameter")
-        .open_to_tenants()
-        .parameters(&[ID, SESSION, NODE])
-        .on_all_stores();
+pub const DISCONNECT_BY_QUERY: Operation<(), ()> = Operation::delete(
+    "disconnect_client_by_query",
+    "client",
+    "Disconnect a client, with its ID as a parameter",
+)
+.open_to_tenants()
+.parameters(&[ID, SESSION, NODE])
+.on_all_stores();
 
-pub const PURGE: Operation<(), Purged> =
-    Operation::post("client/purge", "Delete the queued messages of a client")
-        .open_to_tenants()
-        .parameters(&[ID, NODE])
-        .on_all_stores();
+pub const PURGE: Operation<(), Purged> = Operation::post(
+    "purge_client",
+    "client/purge",
+    "Delete the queued messages of a client",
+)
+.open_to_tenants()
+.parameters(&[ID, NODE])
+.on_all_stores();
 
-pub const SUBSCRIPTIONS: Operation<(), Subscriptions> =
-    Operation::get("subscriptions", "Subscriptions by filter")
-        .open_to_tenants()
-        .parameters(SUBSCRIPTION_PARAMETERS)
-        .on_all_stores();
+pub const SUBSCRIPTIONS: Operation<(), Subscriptions> = Operation::get(
+    "list_subscriptions",
+    "subscriptions",
+    "Subscriptions by filter",
+)
+.open_to_tenants()
+.parameters(SUBSCRIPTION_PARAMETERS)
+.on_all_stores();
 
 /// Fields by which clients can be sorted.
 pub const SORT_FIELDS: &[&str] = &[

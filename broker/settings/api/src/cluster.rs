@@ -6,67 +6,76 @@ use crate::operation::{Operation, Role};
 use crate::parameter::{NODE, Parameter, ParameterType};
 use crate::response::Nothing;
 
-pub const NODES: Operation<(), Nodes> = Operation::get("nodes", "Nodes and their state")
-    .parameters(&[NODE])
-    .on_all_nodes();
+pub const NODES: Operation<(), Nodes> =
+    Operation::get("list_nodes", "nodes", "Nodes and their state")
+        .parameters(&[NODE])
+        .on_all_nodes();
 
 pub const DRAIN: Operation<(), Nothing> = Operation::post(
+    "drain_node",
     "nodes/{node}/drain",
     "Gradually move all clients of a node to other nodes",
 );
 
 pub const SHED: Operation<(), Shed> = Operation::post(
+    "shed_clients",
     "nodes/{node}/shed/{count}",
     "Gradually move some clients of a node to other nodes, and their sessions with them; 0 only moves relayed sessions",
 );
 
 pub const RESUME: Operation<(), Nothing> = Operation::post(
+    "resume_node",
     "nodes/{node}/resume",
     "Let a drained node accept clients again",
 );
 
 pub const STATUS: Operation<(), Cluster> =
-    Operation::get("cluster", "State and members of the cluster");
+    Operation::get("get_cluster", "cluster", "State and members of the cluster");
 
 pub const CREATE_TOKEN: Operation<(), Token> = Operation::post(
+    "create_join_token",
     "cluster/token",
     "Create a token that lets nodes join within a day",
 )
 .role(Role::Admin)
 .parameters(&[TOKEN_NODES]);
 
-pub const REMOVE: Operation<(), Nothing> = Operation::post(
-    "cluster/remove/{member}",
+pub const REMOVE: Operation<(), Nothing> = Operation::post("remove_node", "cluster/remove/{member}",
     "Remove a node permanently, by name or ID, after copying its data if it is reachable; continues after a 504",
 )
 .role(Role::Admin)
 .parameters(&[BACKGROUND]);
 
 pub const CANCEL_REMOVAL: Operation<(), Nothing> = Operation::post(
+    "cancel_removal",
     "cluster/cancel-removal/{member}",
     "Keep a node whose removal still waits for copies",
 )
 .role(Role::Admin);
 
 pub const PROMOTE: Operation<(), Nothing> = Operation::post(
+    "promote_replica",
     "cluster/promote/{member}",
     "Serve the sessions of a node that is down from an outdated replica; later changes are lost",
 )
 .role(Role::Admin);
 
 pub const TRANSFER_LEADER: Operation<(), Nothing> = Operation::post(
+    "transfer_leader",
     "cluster/transfer-leader",
     "Transfer leadership to another node",
 )
 .role(Role::Admin);
 
 pub const ROTATE_CA: Operation<(), Nothing> = Operation::post(
+    "rotate_ca",
     "cluster/rotate-ca/{overlap}",
     "Replace the cluster's certificate authority; both are trusted for the given time, such as 7d",
 )
 .role(Role::Admin);
 
 pub const SET_VOTERS: Operation<(), Nothing> = Operation::post(
+    "set_voters",
     "cluster/voters/{voters}",
     "Set the number of voters: 1, 3 or 5",
 )

@@ -6,18 +6,19 @@ use crate::parameter::{NODE, Parameter, ParameterType};
 
 pub const EXPLAIN: Operation<(), Explanation> = Operation::get(
     "explain",
+    "explain",
     "Explain whether a message from or to a client would be delivered",
 )
 .parameters(PARAMETERS)
 .on_all_nodes();
 
-pub const RECIPIENTS: Operation<(), Recipients> = Operation::get(
-    "recipients",
+pub const RECIPIENTS: Operation<(), Recipients> = Operation::get("list_recipients", "recipients",
     "Clients, bridges, webhooks, queues and streams on one node that get a message, with the state of their queues",
 )
 .parameters(&[TOPIC, NODE]);
 
 pub const COUNT_READERS: Operation<Anything, Anything> = Operation::post(
+    "count_recipients",
     "recipients",
     "Numbers of subscribers that may and may not read published messages; only for nodes",
 )

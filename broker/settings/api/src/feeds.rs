@@ -10,26 +10,28 @@ use crate::operation::{Audit, Operation, Role};
 use crate::parameter::{AFTER, FILTER, LIMIT, Parameter, ParameterType};
 
 pub const QUEUES: Operation<(), Queues> =
-    Operation::get("queues", "Declared queues with their state")
+    Operation::get("list_queues", "queues", "Declared queues with their state")
         .open_to_tenants()
         .on_all_stores();
 
 pub const SHOW_QUEUE: Operation<(), Queue> =
-    Operation::get("queues/{name}", "One queue and its workers")
+    Operation::get("get_queue", "queues/{name}", "One queue and its workers")
         .open_to_tenants()
         .on_all_stores();
 
-pub const STREAMS: Operation<(), Streams> = Operation::get("streams", "Streams with their state")
-    .open_to_tenants()
-    .parameters(&[TOPIC])
-    .on_all_stores();
+pub const STREAMS: Operation<(), Streams> =
+    Operation::get("list_streams", "streams", "Streams with their state")
+        .open_to_tenants()
+        .parameters(&[TOPIC])
+        .on_all_stores();
 
 pub const SHOW_STREAM: Operation<(), Stream> =
-    Operation::get("streams/{name}", "One stream and its readers")
+    Operation::get("get_stream", "streams/{name}", "One stream and its readers")
         .open_to_tenants()
         .on_all_stores();
 
 pub const DECLARE_QUEUE: Operation<QueueDefinition, Declared> = Operation::put(
+    "declare_queue",
     "queues/{name}",
     "Declare a queue for the whole cluster, or replace all its settings",
 )
@@ -39,6 +41,7 @@ pub const DECLARE_QUEUE: Operation<QueueDefinition, Declared> = Operation::put(
 .or_question::<Unconfirmed>();
 
 pub const DECLARE_STREAM: Operation<StreamDefinition, Declared> = Operation::put(
+    "declare_stream",
     "streams/{name}",
     "Declare a stream for the whole cluster, or replace all its settings",
 )
@@ -48,6 +51,7 @@ pub const DECLARE_STREAM: Operation<StreamDefinition, Declared> = Operation::put
 .or_question::<Unconfirmed>();
 
 pub const PATCH_QUEUE: Operation<Patch<QueueDefinition>, Declared> = Operation::patch(
+    "update_queue",
     "queues/{name}",
     "Change some settings of a queue, and keep the others",
 )
@@ -57,6 +61,7 @@ pub const PATCH_QUEUE: Operation<Patch<QueueDefinition>, Declared> = Operation::
 .or_question::<Unconfirmed>();
 
 pub const PATCH_STREAM: Operation<Patch<StreamDefinition>, Declared> = Operation::patch(
+    "update_stream",
     "streams/{name}",
     "Change some settings of a stream, and keep the others",
 )
@@ -66,42 +71,55 @@ pub const PATCH_STREAM: Operation<Patch<StreamDefinition>, Declared> = Operation
 .or_question::<Unconfirmed>();
 
 pub const PURGE_QUEUE: Operation<(), Purged> = Operation::post(
+    "purge_queue",
     "queues/{name}/purge",
     "Delete the messages of a queue that no worker has",
 )
 .open_to_tenants();
 
 pub const DELETE_QUEUE: Operation<(), Deleted> = Operation::delete(
+    "delete_queue",
     "queues/{name}",
     "Delete a queue with its messages and dead letters",
 )
 .role(Role::Admin)
 .open_to_tenants();
 
-pub const DELETE_STREAM: Operation<(), Deleted> =
-    Operation::delete("streams/{name}", "Delete a stream with its messages")
-        .role(Role::Admin)
-        .open_to_tenants();
+pub const DELETE_STREAM: Operation<(), Deleted> = Operation::delete(
+    "delete_stream",
+    "streams/{name}",
+    "Delete a stream with its messages",
+)
+.role(Role::Admin)
+.open_to_tenants();
 
-pub const DEAD_LETTERS: Operation<(), DeadLetters> =
-    Operation::get("queues/{name}/dead-letters", "Dead letters of a queue")
-        .open_to_tenants()
-        .parameters(&[LIMIT, AFTER_POSITION])
-        .audit(Audit::Export);
+pub const DEAD_LETTERS: Operation<(), DeadLetters> = Operation::get(
+    "list_dead_letters",
+    "queues/{name}/dead-letters",
+    "Dead letters of a queue",
+)
+.open_to_tenants()
+.parameters(&[LIMIT, AFTER_POSITION])
+.audit(Audit::Export);
 
 pub const RETRY: Operation<DeadLetterSelection, Retried> = Operation::post(
+    "retry_dead_letters",
     "queues/{name}/dead-letters/retry",
     "Move dead letters to the end of their queue",
 )
 .open_to_tenants()
 .audit_request_fields(&["all", "ids"]);
 
-pub const DISCARD: Operation<DeadLetterSelection, Deleted> =
-    Operation::post("queues/{name}/dead-letters/delete", "Delete dead letters")
-        .open_to_tenants()
-        .audit_request_fields(&["all", "ids"]);
+pub const DISCARD: Operation<DeadLetterSelection, Deleted> = Operation::post(
+    "delete_dead_letters",
+    "queues/{name}/dead-letters/delete",
+    "Delete dead letters",
+)
+.open_to_tenants()
+.audit_request_fields(&["all", "ids"]);
 
 pub const MESSAGES: Operation<(), StreamMessages> = Operation::get(
+    "list_stream_messages",
     "streams/{name}/messages",
     "Stored messages of a stream, oldest first",
 )

@@ -5,18 +5,21 @@ use crate::parameter::{LIMIT, Parameter, ParameterType};
 use crate::response::Anything;
 
 pub const SHOW: Operation<(), History> = Operation::get(
+    "get_history",
     "history",
     "Statistics of up to 24 hours, and the times at which nodes were unreachable",
 )
 .parameters(&[RANGE]);
 
 pub const RECORDS: Operation<(), Anything> = Operation::get(
+    "get_history_records",
     "history/records",
     "Statistics and alarms of this node, in the format that nodes exchange",
 )
 .parameters(&[CHANGES_SINCE, COPIES]);
 
 pub const ALARMS: Operation<(), Alarms> = Operation::get(
+    "list_alarms",
     "alarms",
     "Active alarms, followed by cleared ones, newest first",
 )

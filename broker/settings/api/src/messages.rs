@@ -9,17 +9,26 @@ use crate::operation::{Audit, Events, Operation};
 use crate::parameter::{FILTER, LIMIT, NODE, Parameter, ParameterType};
 
 pub const LIST_RETAINED: Operation<(), RetainedMessages> =
-    Operation::get("retained", "Retained messages by topic")
+    Operation::get("list_retained", "retained", "Retained messages by topic")
         .open_to_tenants()
         .parameters(RETAINED_PARAMETERS);
 
-pub const SHOW_RETAINED: Operation<(), RetainedMessage> =
-    Operation::get("retained/{topic}", "A retained message with its payload").open_to_tenants();
+pub const SHOW_RETAINED: Operation<(), RetainedMessage> = Operation::get(
+    "get_retained",
+    "retained/{topic}",
+    "A retained message with its payload",
+)
+.open_to_tenants();
 
-pub const DELETE_RETAINED: Operation<(), ()> =
-    Operation::delete("retained/{topic}", "Delete a retained message").open_to_tenants();
+pub const DELETE_RETAINED: Operation<(), ()> = Operation::delete(
+    "delete_retained",
+    "retained/{topic}",
+    "Delete a retained message",
+)
+.open_to_tenants();
 
 pub const PUBLISH: Operation<Publish, Published> = Operation::post(
+    "publish",
     "publish",
     "Publish a message, and optionally wait for the reply",
 )
@@ -28,6 +37,7 @@ pub const PUBLISH: Operation<Publish, Published> = Operation::post(
 .audit_request_fields(&["topic", "retain"]);
 
 pub const DROPS: Operation<(), Drops> = Operation::get(
+    "list_drops",
     "drops",
     "Recently refused clients and refused or dropped messages with the reason, latest first",
 )
@@ -35,6 +45,7 @@ pub const DROPS: Operation<(), Drops> = Operation::get(
 .parameters(DROP_PARAMETERS);
 
 pub const TRACE: Operation<(), Events<TraceEvent>> = Operation::get(
+    "trace",
     "trace",
     "Stream of a client's packets, or of messages by topic",
 )
@@ -155,15 +166,20 @@ pub struct RequestProperty {
 #[serde(tag = "event", content = "data", rename_all = "lowercase")]
 pub enum TraceEvent {
     /// A packet was received or sent.
+    #[schemars(title = "PacketEvent")]
     Packet(Box<Packet>),
     /// Packets were left out, because the stream is read too slowly.
-    Missed {
-        /// Number of packets.
-        packets: u64,
-    },
+    #[schemars(title = "MissedEvent")]
+    Missed(Missed),
 }
 
 responses! {
+    /// Gap in a trace.
+    pub struct Missed {
+        /// Number of packets.
+        pub packets: u64,
+    }
+
     /// Payload of a message, or its start.
     pub struct Payload {} optional {
         /// Payload, if it is UTF-8.

@@ -24,6 +24,8 @@ pub type Describe = fn(&mut SchemaGenerator) -> Schema;
 /// Properties of an [`Operation`], apart from its types.
 #[derive(Clone, Copy)]
 pub struct Contract {
+    /// Unique `operationId`, such as `list_clients`. Generated clients name their functions after it, so it never changes.
+    pub id: &'static str,
     /// HTTP method: `GET`, `POST`, `PUT`, `PATCH` or `DELETE`. `GET` includes HEAD requests.
     pub method: &'static str,
     /// Path below `/api/v1/`, such as `clients/{id}`. A placeholder matches one path segment. A placeholder at the end
@@ -35,7 +37,7 @@ pub struct Contract {
     pub role: Role,
     /// Whether callers that are limited to a tenant are admitted. The handler must keep them from the data of others.
     pub is_open_to_tenants: bool,
-    /// Query parameters. Others are ignored.
+    /// Query parameters. Others are refused.
     pub parameters: &'static [Parameter],
     pub answered_by: AnsweredBy,
     /// Schema of one line, if the response can also be JSON Lines.
@@ -86,27 +88,27 @@ pub enum Audit {
 
 impl<B, R> Operation<B, R> {
     /// Declares a read, for the role `read`.
-    pub const fn get(path: &'static str, about: &'static str) -> Self {
-        let operation = Self::change("GET", path, about);
+    pub const fn get(id: &'static str, path: &'static str, about: &'static str) -> Self {
+        let operation = Self::change(id, "GET", path, about);
         operation.role(Role::Read).audit(Audit::Unrecorded)
     }
 
     /// Declares a change, for the role `operate`. So do [`put`](Self::put), [`patch`](Self::patch) and
     /// [`delete`](Self::delete).
-    pub const fn post(path: &'static str, about: &'static str) -> Self {
-        Self::change("POST", path, about)
+    pub const fn post(id: &'static str, path: &'static str, about: &'static str) -> Self {
+        Self::change(id, "POST", path, about)
     }
 
-    pub const fn put(path: &'static str, about: &'static str) -> Self {
-        Self::change("PUT", path, about)
+    pub const fn put(id: &'static str, path: &'static str, about: &'static str) -> Self {
+        Self::change(id, "PUT", path, about)
     }
 
-    pub const fn patch(path: &'static str, about: &'static str) -> Self {
-        Self::change("PATCH", path, about)
+    pub const fn patch(id: &'static str, path: &'static str, about: &'static str) -> Self {
+        Self::change(id, "PATCH", path, about)
     }
 
-    pub const fn delete(path: &'static str, about: &'static str) -> Self {
-        Self::change("DELETE", path, about)
+    pub const fn delete(id: &'static str, path: &'static str, about: &'static str) -> Self {
+        Self::change(id, "DELETE", path, about)
     }
 
     pub const fn role(mut self, role: Role) -> Self {
@@ -169,8 +171,14 @@ impl<B, R> Operation<B, R> {
         self
     }
 
-    const fn change(method: &'static str, path: &'static str, about: &'static str) -> Self {
+    const fn change(
+        id: &'static str,
+        method: &'static str,
+        path: &'static str,
+        about: &'static str,
+    ) -> Self {
         let contract = Contract {
+            id,
             method,
             path,
             about,
@@ -196,7 +204,7 @@ impl<B, R> Operation<B, R> {
 impl Contract {
     /// Returns whether this is the contract of `operation`.
     pub fn is<B, R>(&self, operation: Operation<B, R>) -> bool {
-        self.method == operation.contract.method && self.path == operation.contract.path
+        self.id == operation.contract.id
     }
 
     /// Returns the names of the path placeholders, such as `id` for `clients/{id}`.

@@ -11,40 +11,47 @@ use crate::operation::{Audit, File, Operation, Role};
 use crate::parameter::NODE;
 use crate::response::Anything;
 
-pub const LISTENERS: Operation<(), Listeners> = Operation::get("listeners", "Open MQTT listeners")
-    .parameters(&[NODE])
-    .on_all_nodes();
+pub const LISTENERS: Operation<(), Listeners> =
+    Operation::get("list_listeners", "listeners", "Open MQTT listeners")
+        .parameters(&[NODE])
+        .on_all_nodes();
 
 pub const PLUGINS: Operation<(), Plugins> =
-    Operation::get("plugins", "Loaded plugins and their state")
+    Operation::get("list_plugins", "plugins", "Loaded plugins and their state")
         .parameters(&[NODE])
         .on_all_nodes();
 
 pub const RELOAD_PLUGIN: Operation<(), ()> =
-    Operation::post("plugins/{name}/reload", "Reload a plugin")
+    Operation::post("reload_plugin", "plugins/{name}/reload", "Reload a plugin")
         .parameters(&[NODE])
         .on_all_nodes();
 
 pub const CONFIG: Operation<(), Configuration> = Operation::get(
+    "get_config",
     "config",
     "Configuration of a node: values, their origin and pending changes",
 )
 .parameters(&[NODE]);
 
-pub const RELOAD: Operation<(), Reloaded> = Operation::post("reload", "Reload the configuration")
-    .parameters(&[NODE])
-    .on_all_nodes()
-    .error_details()
-    .audit_response_fields(&["changed", "changes_at_restart", "missing"]);
-
-pub const CHECK_RELOAD: Operation<(), Reloaded> =
-    Operation::post("reload/check", "Show what a reload would change")
+pub const RELOAD: Operation<(), Reloaded> =
+    Operation::post("reload", "reload", "Reload the configuration")
         .parameters(&[NODE])
         .on_all_nodes()
         .error_details()
-        .audit(Audit::Unrecorded);
+        .audit_response_fields(&["changed", "changes_at_restart", "missing"]);
+
+pub const CHECK_RELOAD: Operation<(), Reloaded> = Operation::post(
+    "check_reload",
+    "reload/check",
+    "Show what a reload would change",
+)
+.parameters(&[NODE])
+.on_all_nodes()
+.error_details()
+.audit(Audit::Unrecorded);
 
 pub const BACKUP: Operation<(), File> = Operation::post(
+    "create_backup",
     "backup",
     "Backup of all nodes, as a file for `dunlin restore`",
 )
@@ -52,10 +59,10 @@ pub const BACKUP: Operation<(), File> = Operation::post(
 .audit(Audit::Export);
 
 pub const STATS: Operation<(), Stats> =
-    Operation::get("stats", "Counters and gauges of a node").parameters(&[NODE]);
+    Operation::get("get_stats", "stats", "Counters and gauges of a node").parameters(&[NODE]);
 
 pub const OPENAPI: Operation<(), Anything> =
-    Operation::get("openapi.json", "This API, as OpenAPI 3.1").open_to_tenants();
+    Operation::get("get_openapi", "openapi.json", "This API, as OpenAPI 3.1").open_to_tenants();
 
 responses! {
     /// Configuration of a node.

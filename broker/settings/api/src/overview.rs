@@ -9,6 +9,7 @@ use crate::operation::{Events, Operation};
 use crate::parameter::NODE;
 
 pub const SHOW: Operation<(), Overview> = Operation::get(
+    "get_overview",
     "overview",
     "State of the broker, open problems, and statistics of the last five minutes",
 )
@@ -16,6 +17,7 @@ pub const SHOW: Operation<(), Overview> = Operation::get(
 .on_all_nodes();
 
 pub const EVENTS: Operation<(), Events<BrokerEvent>> = Operation::get(
+    "watch_events",
     "events",
     "Stream of statistics, changes and dropped messages",
 )
@@ -26,10 +28,13 @@ pub const EVENTS: Operation<(), Events<BrokerEvent>> = Operation::get(
 #[serde(tag = "event", content = "data", rename_all = "lowercase")]
 pub enum BrokerEvent {
     /// State of the broker, at the start of the stream and every five seconds.
+    #[schemars(title = "OverviewEvent")]
     Overview(Box<Summary>),
     /// Statistics of the last second.
+    #[schemars(title = "FiguresEvent")]
     Figures(Sample),
     /// A client was refused, or a message was refused or dropped.
+    #[schemars(title = "DropEvent")]
     Drop(Box<Incident>),
 }
 

@@ -8,6 +8,7 @@ use crate::messages::Payload;
 use crate::operation::{Audit, Operation, Role};
 
 pub const PREVIEW: Operation<RuleTrial, RulePreview> = Operation::post(
+    "preview_rule",
     "rules/preview",
     "Try a rule on a message, without publishing or changing anything",
 )

@@ -47,7 +47,7 @@ const COMMON: &[Contract] = &[sign_in::ME.contract, operations::OPENAPI.contract
 
 /// Returns the names of the scoped roles that may call an operation.
 pub fn roles_for(contract: &Contract) -> Vec<&'static str> {
-    let is_same = |other: &Contract| other.method == contract.method && other.path == contract.path;
+    let is_same = |other: &Contract| other.id == contract.id;
     let allowed = SCOPES
         .into_iter()
         .filter(|(_, own)| own.iter().chain(COMMON).any(is_same));

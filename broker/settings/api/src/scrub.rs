@@ -3,12 +3,16 @@
 use crate::operation::Operation;
 use crate::parameter::NODE;
 
-pub const STATUS: Operation<(), Scrubs> =
-    Operation::get("store/scrub", "Results of the scrub, and damaged files")
-        .parameters(&[NODE])
-        .on_all_nodes();
+pub const STATUS: Operation<(), Scrubs> = Operation::get(
+    "get_scrub",
+    "store/scrub",
+    "Results of the scrub, and damaged files",
+)
+.parameters(&[NODE])
+.on_all_nodes();
 
 pub const START: Operation<(), Scrubs> = Operation::post(
+    "start_scrub",
     "store/scrub",
     "Start to check and repair all stored files; done when `requested` is false",
 )

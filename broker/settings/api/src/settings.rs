@@ -11,38 +11,53 @@ use crate::operation::{Audit, Operation, Role};
 use crate::parameter::Parameter;
 
 pub const SHOW: Operation<(), Settings> = Operation::get(
+    "get_settings",
     "settings",
     "Managed settings, and the objects that files define instead",
 );
 
-pub const HISTORY: Operation<(), SettingsVersions> =
-    Operation::get("settings/history", "Recent changes of the managed settings");
+pub const HISTORY: Operation<(), SettingsVersions> = Operation::get(
+    "list_settings_versions",
+    "settings/history",
+    "Recent changes of the managed settings",
+);
 
 pub const STATUS: Operation<(), SettingsStatus> = Operation::get(
+    "get_settings_status",
     "settings/status",
     "Whether each node has applied the managed settings",
 )
 .parameters(&[AWAITED_VERSION]);
 
-pub const EDIT: Operation<SettingsEdit, SettingsChanged> =
-    Operation::post("settings", "Change managed settings on all nodes")
-        .role(Role::Admin)
-        .parameters(CHANGE_PARAMETERS)
-        .or_question::<Unconfirmed>();
+pub const EDIT: Operation<SettingsEdit, SettingsChanged> = Operation::post(
+    "update_settings",
+    "settings",
+    "Change managed settings on all nodes",
+)
+.role(Role::Admin)
+.parameters(CHANGE_PARAMETERS)
+.or_question::<Unconfirmed>();
 
-pub const ROLL_BACK: Operation<SettingsRollback, SettingsChanged> =
-    Operation::post("settings/rollback", "Return to earlier managed settings")
-        .role(Role::Admin)
-        .parameters(CHANGE_PARAMETERS)
-        .or_question::<Unconfirmed>()
-        .audit_request_fields(&["to", "key"]);
+pub const ROLL_BACK: Operation<SettingsRollback, SettingsChanged> = Operation::post(
+    "roll_back_settings",
+    "settings/rollback",
+    "Return to earlier managed settings",
+)
+.role(Role::Admin)
+.parameters(CHANGE_PARAMETERS)
+.or_question::<Unconfirmed>()
+.audit_request_fields(&["to", "key"]);
 
-pub const UPLOAD: Operation<Upload, Uploaded> =
-    Operation::post("settings/uploads", "Upload a file for managed settings")
-        .role(Role::Admin)
-        .audit_response_fields(&["path"]);
+pub const UPLOAD: Operation<Upload, Uploaded> = Operation::post(
+    "upload_file",
+    "settings/uploads",
+    "Upload a file for managed settings",
+)
+.role(Role::Admin)
+.audit_response_fields(&["path"]);
 
 pub const CHECK: Operation<SettingsCandidate, ()> = Operation::post(
+    "check_settings",
     "settings/check",
     "Check settings on this node, for another node that makes a change",
 )

@@ -5,21 +5,26 @@ use serde::Deserialize;
 
 use crate::operation::{Audit, Operation, Role};
 
-pub const ME: Operation<(), Me> = Operation::get("me", "Name, role and tenant of the caller")
-    .role(Role::Metrics)
-    .open_to_tenants();
+pub const ME: Operation<(), Me> =
+    Operation::get("get_caller", "me", "Name, role and tenant of the caller")
+        .role(Role::Metrics)
+        .open_to_tenants();
 
 pub const SIGN_OUT: Operation<SignOut, SignedOut> =
-    Operation::post("sign-out", "End the caller's sign-in")
+    Operation::post("sign_out", "sign-out", "End the caller's sign-in")
         .role(Role::Metrics)
         .open_to_tenants()
         .audit(Audit::SignIn);
 
 pub const LIST: Operation<(), SignIns> =
-    Operation::get("sign-ins", "People who are signed in").role(Role::Admin);
+    Operation::get("list_sign_ins", "sign-ins", "People who are signed in").role(Role::Admin);
 
-pub const END: Operation<(), SignInsEnded> =
-    Operation::delete("sign-ins/{name}", "End all sign-ins of a person").role(Role::Admin);
+pub const END: Operation<(), SignInsEnded> = Operation::delete(
+    "end_sign_ins",
+    "sign-ins/{name}",
+    "End all sign-ins of a person",
+)
+.role(Role::Admin);
 
 responses! {
     /// Caller of a request.

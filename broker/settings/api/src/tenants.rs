@@ -3,13 +3,17 @@
 use crate::operation::{Operation, Role};
 use crate::parameter::NODE;
 
-pub const LIST: Operation<(), Tenants> =
-    Operation::get("tenants", "Tenants with their quotas and usage")
-        .open_to_tenants()
-        .parameters(&[NODE])
-        .on_all_stores();
+pub const LIST: Operation<(), Tenants> = Operation::get(
+    "list_tenants",
+    "tenants",
+    "Tenants with their quotas and usage",
+)
+.open_to_tenants()
+.parameters(&[NODE])
+.on_all_stores();
 
 pub const DELETE: Operation<(), TenantDeleted> = Operation::delete(
+    "delete_tenant",
     "tenants/{name}",
     "Delete all data of a tenant that is no longer configured",
 )

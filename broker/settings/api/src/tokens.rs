@@ -6,20 +6,25 @@ use serde::{Deserialize, Serialize};
 use crate::operation::{Operation, Role};
 
 pub const LIST: Operation<(), ApiTokens> = Operation::get(
+    "list_tokens",
     "tokens",
     "Managed tokens and those of the settings, without their secrets",
 )
 .role(Role::Admin)
 .open_to_tenants();
 
-pub const CREATE: Operation<NewApiToken, ApiTokenCreated> =
-    Operation::post("tokens", "Create a token for all nodes, and show it once")
-        .role(Role::Admin)
-        .open_to_tenants()
-        .audit_request_fields(&["name", "role", "tenant", "topics"])
-        .audit_response_fields(&["expires_at"]);
+pub const CREATE: Operation<NewApiToken, ApiTokenCreated> = Operation::post(
+    "create_token",
+    "tokens",
+    "Create a token for all nodes, and show it once",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.audit_request_fields(&["name", "role", "tenant", "topics"])
+.audit_response_fields(&["expires_at"]);
 
 pub const DELETE: Operation<(), ApiTokenDeleted> = Operation::delete(
+    "delete_token",
     "tokens/{name}",
     "Revoke a managed token, and end its open requests",
 )

@@ -8,6 +8,7 @@ use crate::operation::{Events, Operation};
 use crate::parameter::{FILTER, LIMIT, NODE, Parameter, ParameterType};
 
 pub const WATCH: Operation<(), Events<TopicEvent>> = Operation::get(
+    "watch_topics",
     "topics",
     "Stream of the latest message of each topic, at most four times a second",
 )
@@ -15,6 +16,7 @@ pub const WATCH: Operation<(), Events<TopicEvent>> = Operation::get(
 .parameters(&[FILTER, NODE]);
 
 pub const LIST: Operation<(), Topics> = Operation::get(
+    "list_topics",
     "topics/list",
     "Retained and recently used topics with estimated rates and latest values",
 )
@@ -22,6 +24,7 @@ pub const LIST: Operation<(), Topics> = Operation::get(
 .parameters(LIST_PARAMETERS);
 
 pub const TREE: Operation<(), Topics> = Operation::get(
+    "get_topic_tree",
     "topics/tree",
     "One level of the topic tree; rates include the topics below each entry",
 )
@@ -29,6 +32,7 @@ pub const TREE: Operation<(), Topics> = Operation::get(
 .parameters(TREE_PARAMETERS);
 
 pub const VALUES: Operation<(), TopicValues> = Operation::get(
+    "list_topic_values",
     "topics/values",
     "Recent values of a topic, newest first, with its estimated rates and its retained message",
 )
@@ -72,6 +76,7 @@ const TOPIC: Parameter =
 #[serde(tag = "event", content = "data", rename_all = "lowercase")]
 pub enum TopicEvent {
     /// Latest messages of the topics that have new ones.
+    #[schemars(title = "TopicsEvent")]
     Topics(Vec<LiveTopic>),
 }
 

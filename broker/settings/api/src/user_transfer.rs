@@ -10,6 +10,7 @@ use crate::operation::{Audit, Operation, Role};
 use crate::parameter::{AFTER, Parameter, ParameterType};
 
 pub const IMPORT: Operation<UserRecords, UsersImported> = Operation::post(
+    "import_users",
     "access/users/import",
     "Create or change many managed users in one change",
 )
@@ -18,6 +19,7 @@ pub const IMPORT: Operation<UserRecords, UsersImported> = Operation::post(
 .parameters(&[VERSION, REPLACE]);
 
 pub const CHECK: Operation<UserRecords, ImportPlan> = Operation::post(
+    "check_user_import",
     "access/users/check",
     "Preview an import of users, without changing anything",
 )
@@ -27,6 +29,7 @@ pub const CHECK: Operation<UserRecords, ImportPlan> = Operation::post(
 .audit(Audit::Unrecorded);
 
 pub const EXPORT: Operation<(), ExportedUsers> = Operation::post(
+    "export_users",
     "access/users/export",
     "All managed users with their password hashes, attributes and dates",
 )
@@ -36,6 +39,7 @@ pub const EXPORT: Operation<(), ExportedUsers> = Operation::post(
 .audit(Audit::Export);
 
 pub const DELETE: Operation<UserNames, UsersDeleted> = Operation::post(
+    "delete_users",
     "access/users/delete",
     "Delete many managed users in one change, with their connections, sessions and managed rules",
 )

@@ -10,6 +10,44 @@ use serde_json::{Value, json};
 use crate::http::stream;
 use crate::route::Route;
 
+/// Tags, each with the first levels of its paths. Generated clients have a module for each, and the manual has a page.
+const TAGS: &[(&str, &[&str])] = &[
+    (
+        "Status",
+        &[
+            "overview",
+            "stats",
+            "events",
+            "listeners",
+            "config",
+            "reload",
+            "backup",
+            "openapi.json",
+        ],
+    ),
+    ("Alarms and history", &["alarms", "history"]),
+    ("Clients", &["clients", "client", "subscriptions"]),
+    ("Bans", &["bans"]),
+    ("Messages and topics", &["publish", "retained", "topics"]),
+    ("Queues", &["queues"]),
+    ("Streams", &["streams"]),
+    ("Diagnosis", &["explain", "drops", "trace", "recipients"]),
+    ("Users", &["users", "access"]),
+    ("Access rules", &["acl"]),
+    ("Bridges and plugins", &["bridges", "plugins", "rules"]),
+    ("Managed settings", &["settings"]),
+    ("Tokens", &["tokens"]),
+    (
+        "Sign-in and audit",
+        &["me", "sign-out", "sign-ins", "audit"],
+    ),
+    ("Cluster and nodes", &["cluster", "nodes"]),
+    ("Store", &["store"]),
+    ("Tenants", &["tenants"]),
+];
+/// Second tag of the operations whose response never ends, by which test tools can leave them out.
+const STREAM_TAG: &str = "stream";
+
 /// Returns the OpenAPI document for these routes.
 pub fn document(routes: &[Route]) -> Value {
     // Generate the schemas for serialization. Those for deserialization would mark all fields as optional.
@@ -26,6 +64,7 @@ pub fn document(routes: &[Route]) -> Value {
     json!({
         "openapi": "3.1.0",
         "info": { "title": "Dunlin", "version": version::NUMBER },
+        "tags": Vec::from_iter(TAGS.iter().map(|(name, levels)| json!({ "name": name, "x-levels": levels }))),
         "paths": paths,
         "components": {
             "schemas": schemas.take_definitions(true),
@@ -45,6 +84,8 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let error = json_of(schemas.subschema_for::<dunlin_api::Error>());
     let status = route.content.map_or("204", |_| "200");
     let mut operation = json!({
+        "operationId": route.contract.id,
+        "tags": tags(route),
         "summary": route.contract.about,
         "description": describe_roles(route),
         "x-open-to-tenants": route.contract.is_open_to_tenants,
@@ -61,9 +102,6 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
             let error = &mut operation["responses"]["default"]["content"][media_type]["schema"];
             *error = json!({ "anyOf": [error.take(), describe(schemas)] });
         }
-        if media_type == stream::MEDIA_TYPE {
-            operation["tags"] = json!(["stream"]);
-        }
     }
     if let Some(describe) = route.contract.line {
         operation["responses"][status]["content"][stream::LINES_MEDIA_TYPE] =
@@ -75,11 +113,24 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
             json!({ "description": "Confirmation required", "content": content });
     }
     if let Some(describe) = route.body {
-        let mut body = describe(&mut SchemaGenerator::default());
+        // The named schemas describe responses, so a request can't refer to them.
+        let inlined =
+            SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
+        let mut body = describe(&mut inlined.into_generator());
         RecursiveTransform(make_schema_strict).transform(&mut body);
         operation["requestBody"] = json!({ "required": true, "content": json_of(body) });
     }
     operation
+}
+
+fn tags(route: &Route) -> Vec<&'static str> {
+    let level = route.contract.path.split('/').next().unwrap_or_default();
+    let subjects = TAGS.iter().filter(|(_, levels)| levels.contains(&level));
+    let mut tags = Vec::from_iter(subjects.map(|(name, _)| *name));
+    if matches!(route.content, Some((stream::MEDIA_TYPE, _))) {
+        tags.push(STREAM_TAG);
+    }
+    tags
 }
 
 fn describe_roles(route: &Route) -> String {
@@ -149,8 +200,20 @@ fn parameter_schema(kind: ParameterType) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use super::super::table::openapi;
+    use std::collections::BTreeSet;
+
+    use super::super::table::{ROUTES, openapi};
     use super::*;
+
+    #[test]
+    fn every_operation_has_its_own_id_and_a_subject() {
+        let mut ids = BTreeSet::new();
+        for route in ROUTES.iter() {
+            let id = route.contract.id;
+            assert!(ids.insert(id), "{id}");
+            assert!(tags(route).iter().any(|tag| *tag != STREAM_TAG), "{id}");
+        }
+    }
 
     #[test]
     fn every_response_has_a_schema_and_all_references_resolve() {

@@ -1,6 +1,6 @@
 //! `trace`: streams the packets of a client, or the messages of a topic.
 
-use dunlin_api::messages::{Packet, TRACE, TraceEvent};
+use dunlin_api::messages::{Missed, Packet, TRACE, TraceEvent};
 use dunlin_connection::{Trace, TraceFilter, TracedPacket};
 use dunlin_time::ClockReading;
 
@@ -64,7 +64,9 @@ async fn send_packets(
         }
         let missed = trace.skipped();
         if missed > 0 {
-            sender.send(&TraceEvent::Missed { packets: missed }).await;
+            sender
+                .send(&TraceEvent::Missed(Missed { packets: missed }))
+                .await;
         }
         let packet = Box::new(describe(packet, clock));
         sender.send(&TraceEvent::Packet(packet)).await;

@@ -4,6 +4,7 @@ use crate::operation::Operation;
 use crate::parameter::NODE;
 
 pub const LIST: Operation<(), Shadows> = Operation::get(
+    "list_shadows",
     "plugins/shadows",
     "Requests that shadow plugins would treat differently",
 )

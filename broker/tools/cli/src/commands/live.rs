@@ -2,7 +2,7 @@
 
 use dunlin_api::ApiRequest;
 use dunlin_api::explain::{EXPLAIN, Explanation};
-use dunlin_api::messages::{Packet, Payload, TRACE, TraceEvent};
+use dunlin_api::messages::{Missed, Packet, Payload, TRACE, TraceEvent};
 use dunlin_api::operation::Events;
 use dunlin_text::printable::printable;
 use dunlin_text::timestamps::time_of_day;
@@ -74,7 +74,7 @@ pub fn trace(options: &ApiOptions, target: &TraceTarget) -> Result<()> {
     let api = ApiClient::new(options)?;
     follow(&api, &request, options.json, |event| match event {
         TraceEvent::Packet(packet) => print(&describe_packet(*packet)),
-        TraceEvent::Missed { packets } => {
+        TraceEvent::Missed(Missed { packets }) => {
             print(&format!("{packets} packets skipped, output too slow\n"))
         }
     })
