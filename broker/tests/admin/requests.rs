@@ -1,6 +1,6 @@
 //! Routing, authentication and audit logging of API requests.
 
-use std::io::Write;
+use std::io::{Read, Write};
 
 use dunlin_testkit::{Daemon, dial};
 
@@ -34,6 +34,16 @@ fn silent_connections_do_not_block_health_checks() {
     let silent: Vec<_> = silent.collect();
     assert_eq!(daemon.http("GET", "/livez", "").0, 200);
     drop(silent);
+}
+
+#[test]
+fn silent_connections_take_no_slots_from_clients() {
+    let daemon = Daemon::with("limits.connections = 40\n");
+    let mut silent = Vec::from_iter((0..200).map(|_| dial(daemon.admin())));
+    // The broker accepts connections in order, so it has seen all silent ones after this request.
+    assert_eq!(daemon.http("GET", "/livez", "").0, 200);
+    let _clients = Vec::from_iter((0..40).map(|number| daemon.client(&number.to_string())));
+    assert_eq!(silent[0].read(&mut [0]).expect("the end"), 0);
 }
 
 #[test]

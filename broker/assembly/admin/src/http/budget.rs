@@ -7,10 +7,6 @@ use dunlin_connection::{Admissions, LentSlot};
 use dunlin_router::admission::large_packets::LargePackets;
 use parking_lot::Mutex;
 
-/// Memory of a connection that hasn't sent a request yet, including its TLS state.
-const ARRIVAL_BYTES: u64 = 16 << 10;
-/// Maximum number of such connections. Anybody can open them.
-const MAX_ARRIVALS: u64 = 16_384;
 /// Memory of a small request: the buffers of HTTP and TLS, its tasks, its subscription, and a small reply.
 const REQUEST_BYTES: u64 = 64 << 10;
 /// Number of copies in which a request keeps its headers and its body.
@@ -31,7 +27,7 @@ pub struct Budget {
 /// Part of the [`Budget`], which is freed when this is dropped.
 pub struct Reservation {
     budget: Arc<Budget>,
-    owner: Owner,
+    tenant: Option<String>,
     amount: Amount,
     _slot: Option<LentSlot>,
 }
@@ -47,7 +43,6 @@ pub enum Shortage {
 
 #[derive(Default)]
 struct Usage {
-    arrivals: u64,
     /// Requests and replies of all callers.
     total: Amount,
     /// Requests and replies of the tenants that have any.
@@ -58,12 +53,6 @@ struct Usage {
 struct Amount {
     requests: u32,
     bytes: u64,
-}
-
-enum Owner {
-    Arrival,
-    Operator,
-    Tenant(String),
 }
 
 impl Budget {
@@ -82,23 +71,11 @@ impl Budget {
         self.usage.lock().total.requests
     }
 
-    /// Reserves room for a connection that the main thread doesn't serve yet. These get an eighth of the memory.
-    pub fn reserve_arrival(self: &Arc<Self>) -> Option<Reservation> {
-        let mut usage = self.usage.lock();
-        if usage.arrivals >= MAX_ARRIVALS.min(self.memory_limit() / 8 / ARRIVAL_BYTES) {
-            return None;
-        }
-        let slot = self.admissions.lend(self.max_open_files, 0)?;
-        if !self.memory.try_charge(ARRIVAL_BYTES) {
-            return None;
-        }
-        usage.arrivals += 1;
-        Some(Reservation {
-            budget: self.clone(),
-            owner: Owner::Arrival,
-            amount: Amount::default(),
-            _slot: Some(slot),
-        })
+    /// Returns the number of small requests that fit into the memory and connections that nobody uses at the moment.
+    pub fn unused_room(&self) -> usize {
+        let connections = self.admissions.lendable(self.max_open_files);
+        let memory = self.memory.free_bytes() / REQUEST_BYTES;
+        memory.min(connections.into()) as usize
     }
 
     /// Reserves room for a request whose headers and body have `bytes`, and for its connection. Requests get half of the
@@ -153,7 +130,7 @@ impl Budget {
         }
         Ok(Reservation {
             budget: self.clone(),
-            owner: tenant.map_or(Owner::Operator, |name| Owner::Tenant(name.into())),
+            tenant: tenant.map(Into::into),
             amount,
             _slot: slot,
         })
@@ -168,16 +145,12 @@ impl Drop for Reservation {
     fn drop(&mut self) {
         let mut usage = self.budget.usage.lock();
         usage.total.subtract(self.amount);
-        match &self.owner {
-            Owner::Arrival => usage.arrivals -= 1,
-            Owner::Operator => {}
-            Owner::Tenant(name) => {
-                if let Some(own) = usage.tenants.get_mut(name) {
-                    own.subtract(self.amount);
-                    if own.bytes == 0 {
-                        usage.tenants.remove(name);
-                    }
-                }
+        if let Some(name) = &self.tenant
+            && let Some(own) = usage.tenants.get_mut(name)
+        {
+            own.subtract(self.amount);
+            if own.bytes == 0 {
+                usage.tenants.remove(name);
             }
         }
     }
@@ -216,13 +189,14 @@ mod tests {
         assert_eq!(taken.each_ref().map(Vec::len), [43, 22, 21]);
         let refusal = budget.reserve_request(None, 0).err();
         assert_eq!(refusal, Some(Shortage::Connections));
-        assert!(budget.reserve_arrival().is_none());
+        assert_eq!(budget.unused_room(), 0);
         assert_eq!(admissions.connections(), 0);
 
         let listener = admissions.for_listener(None);
         let clients = [(); 11].map(|()| listener.admit(None).unwrap());
         assert!(clients[9].has_slot() && !clients[10].has_slot());
         drop((taken, clients));
+        assert_eq!(budget.unused_room(), 70);
         assert_eq!(fill(&budget, None).len(), 32 + 70);
     }
 }

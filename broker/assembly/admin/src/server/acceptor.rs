@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,36 +15,40 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, yield_now};
 use tokio::time::{sleep, timeout};
 
 use super::https;
 use super::probes::{Probe, Probes};
+use super::startup::Startup;
 use crate::context::AdminTls;
-use crate::http::budget::{Budget, Reservation};
+use crate::http::budget::Budget;
 
-/// Number of connections that need no [`Reservation`] until the main thread serves them.
-const UNRESERVED_CONNECTIONS: usize = 128;
-/// Number of connections without a request from which the oldest one is closed if there is no room for a new one. With
-/// fewer, most connections only wait for the main thread, and will soon make room.
-const MIN_EVICTABLE_CONNECTIONS: usize = UNRESERVED_CONNECTIONS / 2;
-/// Interval at which a new connection checks for room.
-const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// Number of connections that can always wait on this thread. For a burst of requests, further ones can wait while the
+/// node has [unused room](Budget::unused_room). Anybody can open them, so they reserve nothing.
+const MIN_ARRIVALS: usize = 128;
+/// Maximum number of connections that wait on this thread.
+const MAX_ARRIVALS: usize = 16_384;
+/// Interval at which the connections beyond [`MIN_ARRIVALS`] give way to clients that need their room.
+const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Time limit for the TLS handshake, for receiving the headers of an HTTP request, and for idle connections.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of bytes at the start of a request that suffice to recognise a health check.
 const PEEKED_BYTES: usize = 32;
 
 pub struct Acceptor {
-    pub tls: AdminTls,
-    pub probes: Arc<Probes>,
-    /// Budget for further connections, once the broker has started.
-    pub budget: Arc<OnceLock<Arc<Budget>>>,
-    /// Queue of the connections that have begun a request. Their tickets bound it.
-    pub main_thread: mpsc::UnboundedSender<Connection>,
-    /// Connections that this thread serves, by their number in the order of arrival.
-    pub evictable: Mutex<BTreeMap<u64, (AbortHandle, Ticket)>>,
+    tls: AdminTls,
+    probes: Arc<Probes>,
+    /// Empty until the broker has started.
+    budget: Arc<OnceLock<Arc<Budget>>>,
+    main_thread: mpsc::Sender<Connection>,
+    /// Number of the newest connection.
+    newest: AtomicU64,
+    /// Tasks of the connections that the main thread hasn't taken yet, by their numbers.
+    arrivals: Mutex<BTreeMap<u64, AbortHandle>>,
+    /// Held by each connection that starts late, so that their TLS handshakes can't queue up before a health check.
+    late_turn: tokio::sync::Mutex<()>,
 }
 
 /// Connection for the main thread, after its TLS handshake.
@@ -51,21 +56,32 @@ pub struct Connection {
     pub stream: BufReader<Stream>,
     pub address: SocketAddr,
     pub is_encrypted: bool,
-    pub ticket: Ticket,
-}
-
-/// Room for a connection until the main thread has a place for it.
-pub enum Ticket {
-    Unreserved { _permit: OwnedSemaphorePermit },
-    Reserved { _reservation: Reservation },
 }
 
 impl Acceptor {
-    /// Accepts connections. Never returns.
+    pub fn new(startup: &Startup, main_thread: mpsc::Sender<Connection>) -> Arc<Self> {
+        Arc::new(Acceptor {
+            tls: startup.tls.clone(),
+            probes: startup.probes.clone(),
+            budget: startup.budget.clone(),
+            main_thread,
+            newest: AtomicU64::new(0),
+            arrivals: Mutex::default(),
+            late_turn: tokio::sync::Mutex::new(()),
+        })
+    }
+
+    /// Accepts connections. Never waits for room, because the next connection may be a health check. Never returns.
     pub async fn run(self: Arc<Self>, listener: TcpListener) {
-        let permits = Arc::new(Semaphore::new(UNRESERVED_CONNECTIONS));
-        for number in 0..u64::MAX {
-            let (socket, address) = match listener.accept().await {
+        loop {
+            let is_crowded = self.close_excess();
+            // Otherwise, connections in a burst would be closed before they have read their requests.
+            yield_now().await;
+            let accepted = tokio::select! {
+                accepted = listener.accept() => accepted,
+                () = sleep(ROOM_CHECK_INTERVAL), if is_crowded => continue,
+            };
+            let (socket, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::debug!(%error, "cannot accept a connection to the admin address, retrying");
@@ -73,75 +89,66 @@ impl Acceptor {
                     continue;
                 }
             };
-            let ticket = loop {
-                match self.find_ticket(&permits) {
-                    Some(ticket) => break ticket,
-                    None => sleep(ROOM_CHECK_INTERVAL).await,
-                }
-            };
+            let number = self.newest.fetch_add(1, Relaxed) + 1;
+            let acceptor = self.clone();
             // The runtime has one thread, so the task starts after its entry is added.
-            let task = tokio::spawn(self.clone().serve(socket, address, number)).abort_handle();
-            self.evictable.lock().insert(number, (task, ticket));
-            // Otherwise, connections in a burst would be evicted before they have read their requests.
-            yield_now().await;
+            let task = tokio::spawn(async move {
+                acceptor.serve(socket, address, number).await;
+                acceptor.arrivals.lock().remove(&number);
+            });
+            self.arrivals.lock().insert(number, task.abort_handle());
         }
     }
 
-    /// Returns a free ticket, or else closes the oldest connection without a request and takes its ticket.
-    fn find_ticket(&self, permits: &Arc<Semaphore>) -> Option<Ticket> {
-        if let Ok(_permit) = permits.clone().try_acquire_owned() {
-            return Some(Ticket::Unreserved { _permit });
+    /// Closes the oldest connections for which there is no room. Returns whether more than [`MIN_ARRIVALS`] remain.
+    fn close_excess(&self) -> bool {
+        let mut arrivals = self.arrivals.lock();
+        if arrivals.len() <= MIN_ARRIVALS {
+            return false;
         }
-        if let Some(_reservation) = self.budget.get().and_then(Budget::reserve_arrival) {
-            return Some(Ticket::Reserved { _reservation });
+        let room = self.budget.get().map_or(0, |budget| budget.unused_room());
+        while arrivals.len() > room.clamp(MIN_ARRIVALS, MAX_ARRIVALS)
+            && let Some((_, task)) = arrivals.pop_first()
+        {
+            task.abort();
         }
-        let mut evictable = self.evictable.lock();
-        if evictable.len() < MIN_EVICTABLE_CONNECTIONS {
-            return None;
-        }
-        let (_, (task, ticket)) = evictable.pop_first()?;
-        task.abort();
-        Some(ticket)
+        arrivals.len() > MIN_ARRIVALS
     }
 
     /// Answers a health check, or passes the connection to the main thread.
-    async fn serve(self: Arc<Self>, socket: TcpStream, address: SocketAddr, number: u64) {
-        let opened = self.open_unless_probe(socket, address).await;
-        let entry = self.evictable.lock().remove(&number);
-        if let Some(((stream, is_encrypted), (_, ticket))) = opened.zip(entry) {
-            // Sending fails only at shutdown, and then closes the connection.
-            let _ = self.main_thread.send(Connection {
-                stream,
-                address,
-                is_encrypted,
-                ticket,
-            });
-        }
-    }
-
-    /// Like [`open`](Self::open), but answers a health check. Returns `None` if the connection has ended.
-    async fn open_unless_probe(
-        &self,
-        socket: TcpStream,
-        address: SocketAddr,
-    ) -> Option<(BufReader<Stream>, bool)> {
-        match timeout(HEAD_TIMEOUT, self.open(socket)).await {
-            Ok(Ok((stream, is_encrypted))) => match Probe::from_request_start(stream.buffer()) {
-                Some(probe) => self.answer_probe(stream, is_encrypted, probe).await,
-                None => return Some((stream, is_encrypted)),
-            },
+    async fn serve(&self, socket: TcpStream, address: SocketAddr, number: u64) {
+        let (stream, is_encrypted) = match timeout(HEAD_TIMEOUT, self.open(socket, number)).await {
+            Ok(Ok(opened)) => opened,
             Ok(Err(error)) => {
-                tracing::debug!(%address, %error, "connection to the admin address failed before its first request");
+                return tracing::debug!(%address, %error, "connection to the admin address failed before its first request");
             }
             Err(_) => {
-                tracing::debug!(%address, "connection to the admin address timed out before its first request");
+                return tracing::debug!(%address, "connection to the admin address timed out before its first request");
             }
+        };
+        if let Some(probe) = Probe::from_request_start(stream.buffer()) {
+            return self.answer_probe(stream, is_encrypted, probe).await;
         }
-        None
+        let connection = Connection {
+            stream,
+            address,
+            is_encrypted,
+        };
+        // Sending fails only at shutdown, and then closes the connection.
+        let _ = self.main_thread.send(connection).await;
     }
 
     /// Performs the TLS handshake, and waits for the start of the first request. Also returns whether the client uses TLS.
-    async fn open(&self, socket: TcpStream) -> Result<(BufReader<Stream>, bool), TlsError> {
+    async fn open(
+        &self,
+        socket: TcpStream,
+        number: u64,
+    ) -> Result<(BufReader<Stream>, bool), TlsError> {
+        socket.readable().await?;
+        if self.newest.load(Relaxed) - number > MIN_ARRIVALS as u64 {
+            let _turn = self.late_turn.lock().await;
+            yield_now().await;
+        }
         let (stream, is_encrypted) = https::negotiate(socket, self.tls.get().as_deref()).await?;
         let mut stream = BufReader::with_capacity(PEEKED_BYTES, stream);
         stream.fill_buf().await?;

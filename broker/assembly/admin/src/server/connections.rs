@@ -17,7 +17,6 @@ use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use parking_lot::Mutex;
 use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{Semaphore, SetOnce, mpsc};
@@ -40,6 +39,8 @@ use crate::tenant_scope::shares::Slots;
 /// Number of connections that the system may queue until they are accepted, so that a burst of requests fits. Systems
 /// reduce it to their own maximum.
 const BACKLOG: u32 = 16_384;
+/// Number of connections in the queue for the main thread. Further ones wait in the [`Acceptor`].
+const QUEUED_CONNECTIONS: usize = 32;
 /// Maximum number of admin connections that stream events. The remaining [`Places`] stay available for other requests.
 const MAX_STREAMS: usize = 64;
 /// Time after which an admin connection is closed and its client has to reconnect. Event streams and requests that
@@ -67,15 +68,8 @@ pub async fn listen(address: SocketAddr, startup: Rc<Startup>) -> std::io::Resul
     };
     startup.address.set(Some(address));
     startup.probes.update(startup.health());
-    let (main_thread, connections) = mpsc::unbounded_channel();
-    let acceptor = Arc::new(Acceptor {
-        tls: startup.tls.clone(),
-        probes: startup.probes.clone(),
-        budget: startup.budget.clone(),
-        main_thread,
-        evictable: Mutex::default(),
-    });
-    thread.spawn(acceptor.run(listener));
+    let (main_thread, connections) = mpsc::channel(QUEUED_CONNECTIONS);
+    thread.spawn(Acceptor::new(&startup, main_thread).run(listener));
     spawn_local(update_health(startup.clone()));
     spawn_local(receive(connections, startup));
     Ok(address)
@@ -101,14 +95,13 @@ async fn update_health(startup: Rc<Startup>) {
 }
 
 /// Starts a task for each accepted connection.
-async fn receive(mut connections: mpsc::UnboundedReceiver<Connection>, startup: Rc<Startup>) {
+async fn receive(mut connections: mpsc::Receiver<Connection>, startup: Rc<Startup>) {
     let places = Arc::new(Places::default());
     let streams = Arc::new(Semaphore::new(MAX_STREAMS));
     while let Some(Connection {
         stream,
         address,
         is_encrypted,
-        ticket,
     }) = connections.recv().await
     {
         let context = ConnectionContext {
@@ -117,7 +110,6 @@ async fn receive(mut connections: mpsc::UnboundedReceiver<Connection>, startup: 
             place: places.take().await,
             stream_reader: SetOnce::new(),
         };
-        drop(ticket);
         let streams = streams.clone();
         spawn_local(async move {
             // When the token of a streaming response is revoked, the response normally ends with an error event. That

@@ -50,7 +50,7 @@ pub struct Startup {
     /// TLS configuration of the admin address.
     pub tls: AdminTls,
     pub(super) probes: Arc<Probes>,
-    /// Budget for the connections that are being accepted, once the broker has started.
+    /// Budget that tells how many connections may wait to be served, once the broker has started.
     pub(super) budget: Arc<OnceLock<Arc<Budget>>>,
     admin: OnceCell<Rc<Admin>>,
 }

@@ -10,12 +10,16 @@ use super::Admissions;
 pub struct LentSlot(Arc<Admissions>);
 
 impl Admissions {
-    /// Lends a slot, if the last eighth of all slots and `spare` further ones stay free. `max_open_files` replaces a
-    /// higher limit of connections.
-    pub fn lend(self: &Arc<Self>, max_open_files: u32, spare: u32) -> Option<LentSlot> {
+    /// Returns the number of free slots apart from the last eighth of all slots. `max_open_files` replaces a higher limit
+    /// of connections.
+    pub fn lendable(&self, max_open_files: u32) -> u32 {
         let limit = self.connections.limit.load(Relaxed).min(max_open_files);
-        let lendable = (limit - limit / 8).saturating_sub(spare);
-        if self.connections.taken.load(Relaxed) >= lendable || !self.connections.take() {
+        (limit - limit / 8).saturating_sub(self.connections.taken.load(Relaxed))
+    }
+
+    /// Lends a slot, if more than `spare` are [lendable](Self::lendable).
+    pub fn lend(self: &Arc<Self>, max_open_files: u32, spare: u32) -> Option<LentSlot> {
+        if self.lendable(max_open_files) <= spare || !self.connections.take() {
             return None;
         }
         self.lent.fetch_add(1, Relaxed);

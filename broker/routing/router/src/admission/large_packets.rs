@@ -197,6 +197,15 @@ impl LargePackets {
         is_free
     }
 
+    /// Returns the memory that is left below high memory pressure, or `u64::MAX` without a [limit](Self::limit_bytes).
+    pub fn free_bytes(&self) -> u64 {
+        let state = self.0.lock();
+        state.last.map_or(u64::MAX, |last| {
+            let used = last.used_bytes + state.reserved_bytes();
+            MemoryPressure::high_pressure_bytes(last.limit_bytes).saturating_sub(used)
+        })
+    }
+
     /// Returns `limits.memory`, or `None` if memory isn't limited or can't be measured.
     pub fn limit_bytes(&self) -> Option<u64> {
         self.0.lock().last.map(|last| last.limit_bytes)
@@ -456,6 +465,7 @@ mod tests {
     fn a_charge_counts_until_a_measurement_includes_it() {
         let packets = with_use(500);
         assert!(packets.try_charge(300));
+        assert_eq!(packets.free_bytes(), 50);
         assert!(!packets.try_charge(51));
         measure(&packets, 600, false);
         measure(&packets, 600, false);
