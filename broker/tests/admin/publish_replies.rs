@@ -272,6 +272,12 @@ fn a_scoped_token_publishes_and_reads_only_its_topics() {
         let frame = pump.expect_message("cmd/2", b"start");
         let received = frame.publish().properties;
         let topic = received.response_topic().expect("a topic");
+        if response_topic.is_none() {
+            // Even with the random topic, the token can neither send nor read this reply.
+            for body in [json!({ "topic": topic }), command("cmd/1", Some(topic))] {
+                assert_eq!(response(start(body)).0, 403);
+            }
+        }
         replier.publish(topic, b"running", Qos::AtLeastOnce);
         pump.expect_message(topic, b"running");
         assert_eq!(response(caller).1["reply"]["payload"], "running");

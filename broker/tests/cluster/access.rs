@@ -1,5 +1,7 @@
 //! Read permissions of subscribers for messages from other nodes, also after a failover.
 
+use std::sync::mpsc::{self, TryRecvError};
+use std::thread;
 use std::time::Duration;
 
 use dunlin_codec::{Connect, Qos, ReasonCode, Version};
@@ -128,4 +130,21 @@ fn the_api_reports_denied_subscribers_of_all_nodes_as_dropped() {
             );
         }
     }
+
+    // A device that was not counted may reply.
+    let mut writer = connect(&nodes[1], "writer");
+    let body =
+        json!({ "topic": "cmd/other", "response_topic": "state", "reply_timeout_ms": 20_000 });
+    thread::scope(|scope| {
+        let (_running, stopped) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while stopped.try_recv() == Err(TryRecvError::Empty) {
+                writer.publish("state", b"done", Qos::AtLeastOnce);
+            }
+        });
+        Wait::seconds(30).every_ms(100).matching(
+            || succeed(&nodes[0], "POST", "publish", &body),
+            |answer| answer["dropped"] == 3 && answer["reply"]["payload"] == "done",
+        );
+    });
 }

@@ -24,6 +24,9 @@ use crate::http::reply::{self, Answer, Reply};
 
 /// Time limit for the subscription to a response topic.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for a reply if all counted subscribers have dropped the request. A device on another node may have replied
+/// and left before that node counted, and its reply may still be on the way.
+const UNCOUNTED_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Gives a request a random response topic and correlation data, unless it has its own.
 pub fn add_defaults(request: &mut Publish) -> Answer<()> {
@@ -77,11 +80,15 @@ pub async fn publish_and_wait(
 
     let mut published = publish.await?;
     published.reply = Some(None);
-    if published.matched <= published.dropped {
+    let wait = if published.matched > published.dropped {
+        reply_timeout
+    } else if published.matched > 0 && admin.router.cluster().is_some() {
+        reply_timeout.min(UNCOUNTED_REPLY_TIMEOUT)
+    } else {
         return Ok(published);
-    }
+    };
 
-    let deadline = Instant::now() + reply_timeout;
+    let deadline = Instant::now() + wait;
     place.set_reply_deadline(deadline);
     let received = tokio::select! {
         biased;
