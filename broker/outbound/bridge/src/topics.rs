@@ -215,8 +215,8 @@ impl Topics {
             };
             let visible_own = caller.strip_prefix(own);
             let visible_other = responder.strip_prefix(other);
-            // The caller has already named the topic of the other broker.
-            if visible_other.len() > visible_own.len()
+            // The caller has already named a topic from which the other broker forwards the reply.
+            if visible_other.len() >= visible_own.len()
                 && topic.strip_prefix(visible_other).is_some_and(is_forwarded)
             {
                 return None;
@@ -428,6 +428,19 @@ mod tests {
         let long = "r".repeat(usize::from(u16::MAX));
         let cases = [(BrokerSide::Local, long.as_str(), long.as_str())];
         expect_response_topics(&[rule("#", Direction::Both, "", "site/")], "", &cases);
+    }
+
+    #[test]
+    fn a_response_topic_stays_if_a_rule_without_prefixes_returns_the_reply() {
+        let rules = [
+            rule("#", Direction::Both, "cloud/", ""),
+            rule("replies/#", Direction::Out, "", ""),
+        ];
+        let cases = [
+            (BrokerSide::Remote, "replies/1", "replies/1"),
+            (BrokerSide::Remote, "other", "cloud/other"),
+        ];
+        expect_response_topics(&rules, "", &cases);
     }
 
     #[test]
