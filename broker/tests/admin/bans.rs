@@ -182,7 +182,10 @@ fn a_star_is_a_wildcard_or_a_character_as_the_caller_says() {
         expect(&format!("bans delete {words}"), true, "Unbanned");
         assert!(!is_banned("cp-1"), "{words}");
     }
-    expect("bans add client cp-* --pattern", true, "The filter matches");
+    let add = "bans add client cp-* --pattern";
+    expect(add, false, "add --yes");
+    assert!(!is_banned("cp-1"));
+    expect(&format!("{add} --yes"), true, "The filter matches");
     expect("bans delete client cp-*", false, "--pattern");
     expect("bans delete filter client_id=cp-*", true, "Unbanned");
     expect("bans add filter", false, "--property");

@@ -159,6 +159,8 @@ fn a_bulk_disconnect_needs_a_filter_and_a_confirmation() {
     assert!(trail.contains("DELETE clients?property=fw=1.2"), "{trail}");
 
     let command = ["disconnect", "--property", "fw=1.2", "--session", "--yes"];
+    let (is_success, output) = dunlin(&daemon, &command[..4]);
+    assert!(!is_success && output.contains("add --yes"), "{output}");
     let (is_success, output) = dunlin(&daemon, &command);
     assert!(
         is_success && output.contains("matches 2 clients"),

@@ -5,7 +5,7 @@ use clap::Args;
 /// Option of all commands that can delete messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Args)]
 pub struct Confirmation {
-    /// Don't ask before messages are deleted. Without a terminal, the command never asks
+    /// Don't ask for a confirmation. Without a terminal, only actions on many clients or users need this
     #[arg(long)]
     pub yes: bool,
 }

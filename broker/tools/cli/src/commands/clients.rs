@@ -115,7 +115,8 @@ pub fn disconnect_matching(
     Ok(())
 }
 
-/// Sends a bulk action without its confirmation, shows how many clients match, and asks `question`.
+/// Sends a bulk action without its confirmation, shows how many clients match, and asks `question`. Without a
+/// terminal, only `--yes` confirms, because a mistyped filter can match a whole fleet.
 ///
 /// # Errors
 /// The broker cannot be reached or returned an error, or the user has not confirmed.
@@ -137,10 +138,19 @@ pub(crate) fn preview<R>(
         preview.connected
     );
     counts += &missing_nodes("response", &preview.missing);
-    if !options.json && !confirmation.should_prompt_user() {
+    if confirmation.should_prompt_user() {
+        return confirmation.ask(&(counts + question));
+    }
+    if !confirmation.yes {
+        return Err(format_err!(
+            "nothing was changed; to continue, add --yes\n{}",
+            counts.trim_end()
+        ));
+    }
+    if !options.json {
         print_and_continue(&counts)?;
     }
-    confirmation.ask(&(counts + question))
+    Ok(())
 }
 
 fn with_filter<R>(
