@@ -145,7 +145,10 @@ fn a_ban_of_a_firmware_lasts_until_the_update_and_says_if_it_cannot_work() {
 
     daemon.configure(LISTENER);
     reload(&daemon);
-    daemon.expect_log("bans on CONNECT properties have no effect");
+    Wait::seconds(30).matching(
+        || get(&daemon, "alarms").to_string(),
+        |alarms| alarms.contains("bans_ineffective"),
+    );
     let (_, listed) = dunlin(&daemon, &["bans", "list"]);
     assert!(listed.contains("to presence.properties"), "{listed}");
     delete(&daemon, "bans/matching?property=fw=1.*");

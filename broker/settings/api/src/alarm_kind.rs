@@ -258,6 +258,9 @@ alarm_kinds! {
         "A change of partitions was not applied"
         "Undo the change, or follow the steps that `dunlin alarms` shows."
         "The subject is the queue, stream, connector or webhook with [partitions](../guides/partitions.md#change-the-partitions)."
+    BansIneffective: Warning, Node, 0 min, [Any(BansIneffective)]
+        "Bans have no effect on a node"
+        "Add the CONNECT properties that they name to `presence.properties`, or delete them. `dunlin bans list` marks them."
     RestartPending: Info, Node, 60 min, [Any(RestartPending)]
         "A changed configuration needs a restart"
         "Restart the nodes, one after the other."

@@ -24,6 +24,7 @@ use tokio::time::timeout;
 
 use self::disconnect::disconnect;
 pub use self::disconnect::reason_for_session;
+pub use self::filters::ineffective;
 use super::selection;
 use crate::access::change::wait_for_other_nodes;
 use crate::call::Call;
@@ -43,9 +44,7 @@ pub async fn run(admin: Rc<Admin>) {
     spawn_local(disconnect::follow_other_nodes(admin.clone()));
     fallback::fetch_from_nodes(&admin).await;
     let mut has_failed = false;
-    let mut unselected = filters::UnselectedProperties::default();
     loop {
-        unselected.log_after_change(&admin);
         if admin.bans.has_pending() {
             // Another node may know that a pending ban was lifted.
             fallback::fetch_from_nodes(&admin).await;

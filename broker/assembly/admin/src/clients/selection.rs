@@ -159,6 +159,14 @@ pub fn check_for_action(call: &Call, filter: &ClientFilter) -> Answer<()> {
     check_all_nodes_updated(call)
 }
 
+/// Returns a property of a filter that no client can have, because `presence.properties` doesn't select it.
+pub fn unselected_property<'f>(admin: &Admin, filter: &'f ClientFilter) -> Option<&'f str> {
+    let running = admin.config.running();
+    let selected = &running.current.config.presence.properties;
+    let mut names = filter.properties().iter().map(|it| it.name.as_str());
+    names.find(|name| !EventDetails::selects(selected, name))
+}
+
 /// Returns whether a call only concerns the node that handles it.
 fn is_for_this_node(call: &Call) -> bool {
     call.caller.is_node || call.text(NODE.name).is_some()
@@ -227,10 +235,7 @@ fn check_all_nodes_updated(call: &Call) -> Answer<()> {
 }
 
 fn check_properties(admin: &Admin, filter: &ClientFilter) -> Answer<()> {
-    let running = admin.config.running();
-    let selected = &running.current.config.presence.properties;
-    let mut names = filter.properties().iter().map(|condition| &condition.name);
-    match names.find(|name| !EventDetails::selects(selected, name)) {
+    match unselected_property(admin, filter) {
         Some(name) => Err(reply::bad_request(&format!(
             "property: the broker doesn't keep {name:?}; add it to presence.properties, which applies to later logins"
         ))),

@@ -3,6 +3,7 @@
 use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
 
+use crate::clients::bans;
 use crate::context::Admin;
 
 pub fn find(admin: &Admin) -> Vec<Problem> {
@@ -28,6 +29,7 @@ pub fn find(admin: &Admin) -> Vec<Problem> {
             text,
         ));
     }
+    problems.extend(bans::ineffective(admin));
     let pending = admin.config.pending_restart();
     if !pending.is_empty() && !admin.config.running().current.is_failover {
         let text = format!(

@@ -1,58 +1,40 @@
 //! Targets of bans by filter, and warnings about those that cannot work.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use dunlin_api::alarm_kind::AlarmKind;
+use dunlin_api::overview::Problem;
 use dunlin_connection::{BanFilter, BanTarget, ClientFilter};
-use dunlin_router::EventDetails;
 use dunlin_topic::tenant;
 
 use crate::call::Call;
+use crate::clients::selection;
 use crate::context::Admin;
 use crate::http::reply::{self, Answer};
 use crate::tenant_scope;
 
-/// Logs the bans on properties that `presence.properties` doesn't select.
-#[derive(Default)]
-pub struct UnselectedProperties {
-    /// Value of the setting for which the bans were checked.
-    checked: Option<Vec<String>>,
-}
-
-impl UnselectedProperties {
-    /// Checks the bans, unless the setting is the same as at the last check.
-    pub fn log_after_change(&mut self, admin: &Admin) {
-        let bans = admin.admissions.bans();
-        let running = admin.config.running();
-        let selected = &running.current.config.presence.properties;
-        if !bans.has_filters() || self.checked.as_ref() == Some(selected) {
-            return;
-        }
-        self.checked = Some(selected.clone());
-        let active = bans.list(admin.router.now().wall);
-        let mut broken = active
-            .iter()
-            .filter_map(|(target, _)| Some((target, warning(admin, target)?)));
-        if let Some((target, cause)) = broken.next() {
-            let count = 1 + broken.count();
-            tracing::warn!(
-                count,
-                example = target.to_string(),
-                cause,
-                "bans on CONNECT properties have no effect; see `dunlin bans list`"
-            );
-        }
+/// Returns the problem that bans don't keep clients out on this node.
+pub fn ineffective(admin: &Admin) -> Option<Problem> {
+    let bans = admin.admissions.bans();
+    if !bans.has_filters() {
+        return None;
     }
+    let mut names = BTreeSet::new();
+    bans.for_each_active(admin.router.now().wall, |target, _| {
+        names.extend(unselected_property(admin, target).map(String::from));
+    });
+    let name = names.first()?;
+    let text = format!(
+        "Bans name the CONNECT property {name:?}, which the broker doesn't keep. Add it to presence.properties, or \
+         delete the bans that `dunlin bans list` marks."
+    );
+    Some(admin.problem(AlarmKind::BansIneffective, "Bans have no effect", text))
 }
 
 /// Returns why a ban doesn't keep clients out on this node.
 pub fn warning(admin: &Admin, target: &BanTarget) -> Option<String> {
-    let BanTarget::Filter(filter) = target else {
-        return None;
-    };
-    let running = admin.config.running();
-    let selected = &running.current.config.presence.properties;
-    let mut names = filter.conditions().properties().iter().map(|it| &it.name);
-    let name = names.find(|name| !EventDetails::selects(selected, name))?;
+    let name = unselected_property(admin, target)?;
     Some(format!(
         "This ban has no effect on node {}: add {name:?} to presence.properties",
         admin.name
@@ -90,4 +72,11 @@ pub fn check_tenant_prefix(call: &Call, conditions: &ClientFilter) -> Answer<()>
         return Ok(());
     }
     tenant_scope::check_name(&call.caller, pattern.as_str())
+}
+
+fn unselected_property<'t>(admin: &Admin, target: &'t BanTarget) -> Option<&'t str> {
+    match target {
+        BanTarget::Filter(filter) => selection::unselected_property(admin, filter.conditions()),
+        _ => None,
+    }
 }
