@@ -88,6 +88,9 @@ fn clients_have_the_current_attributes_and_passwords_of_their_users() {
     assert_eq!(ids(&daemon, "uses_old_password=true"), json!(["ada"]));
     assert_eq!(ids(&daemon, "uses_old_password=false"), json!(["bob"]));
     assert_eq!(get(&daemon, "clients/ada")["uses_old_password"], true);
+    // An action finds its clients in an index of the users, and checks them again without it.
+    let path = "clients?attribute=site=north&uses_old_password=false&confirm=true";
+    assert_eq!(delete(&daemon, path)["disconnected"], 1);
     let (_renewed, reason) = log_in_with(&daemon, "ada", "the-new-password");
     assert_eq!(reason, ReasonCode::Success);
     assert_eq!(ids(&daemon, "uses_old_password=true"), json!([]));

@@ -17,8 +17,8 @@ use crate::peers::replies::NodeReplies;
 use crate::peers::request::NodeRequest;
 use crate::tenant_scope;
 
-/// Number of sessions from which reading all users once is faster than a search for the user of each session.
-const MIN_SESSIONS_FOR_INDEX: usize = 20_000;
+/// Number of users that a scan is assumed to read in the time of one search in the catalog.
+const USERS_PER_SEARCH: usize = 50;
 
 /// Filter, with the conditions that only apply to existing sessions.
 #[derive(Clone, Copy)]
@@ -68,7 +68,8 @@ impl<'s> Selection<'s> {
         admin.router.load_all_sessions().await;
         let listing = Listing::of(&admin.router);
         let mut users = Users::of(admin);
-        if listing.sessions() >= MIN_SESSIONS_FOR_INDEX {
+        // Reading all users once is faster than a search for each session, unless few of them have a session here.
+        if listing.sessions() >= admin.catalog.current().user_count() / USERS_PER_SEARCH {
             if !self.filter.attributes().is_empty() {
                 users.index_attributes(self.filter.attributes()).await;
             }
