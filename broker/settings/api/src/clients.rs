@@ -257,7 +257,7 @@ responses! {
         /// Size of the payloads in `sent`.
         pub sent_bytes: Option<u64>,
     } optional {
-        /// Attributes of the client's login and of its managed user, without those that look like secrets.
+        /// Attributes of the client's managed user, and those of its login that don't look like secrets.
         pub attributes: Option<BTreeMap<String, String>>,
         /// Properties of the client's CONNECT that `presence.properties` selects.
         pub properties: Option<BTreeMap<String, String>>,

@@ -160,11 +160,18 @@ fn public<'t>(
 }
 
 fn is_secret_name(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    let mut words = name.split(['_', '-', '.', ' ']);
-    let joined = String::from_iter(words.clone());
+    let lower_case = name.to_ascii_lowercase();
+    let joined = lower_case.replace(['_', '-', '.', ' '], "");
+    let is_last_word = |word: &str| {
+        lower_case.strip_suffix(word).is_some_and(|rest| {
+            let (before, last) = name.split_at(rest.len());
+            let is_camel_case =
+                before.ends_with(char::is_lowercase) && last.starts_with(char::is_uppercase);
+            is_camel_case || !before.ends_with(char::is_alphanumeric)
+        })
+    };
     SECRET_PARTS.iter().any(|part| joined.contains(part))
-        || SECRET_WORDS.contains(&words.next_back().unwrap_or_default())
+        || SECRET_WORDS.into_iter().any(is_last_word)
 }
 
 fn reveals(value: &str, credential: &[u8]) -> bool {
@@ -203,6 +210,9 @@ mod tests {
             ("accessToken", "t"),
             ("Api-Key", "k"),
             ("device_key", "k"),
+            ("signingKey", "k"),
+            ("simPIN", "k"),
+            ("https://example.com/psk", "k"),
             ("url", "https://ada:hunter2@example.com"),
             ("compass", "north"),
             ("fw", "1.2"),
