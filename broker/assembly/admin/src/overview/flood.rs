@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use dunlin_api::alarm_kind::AlarmKind;
 use dunlin_api::overview::Problem;
-use dunlin_router::{BRIDGE_CLIENT_ID_PREFIX, Session};
+use dunlin_router::Session;
 use dunlin_text::display::format_thousands;
 use dunlin_text::timestamps::unix_millis;
 
@@ -30,6 +30,7 @@ const MAX_FLOODS: usize = 8;
 /// Returns the problems of clients that flood this node. `sessions` contains at least the two busiest sessions.
 pub fn flooding_client_problems(admin: &Admin, sessions: &[Arc<Session>]) -> Vec<Problem> {
     let now = admin.router.now().monotonic;
+    // A bridge receives a burst whenever it catches up after an outage.
     let rates = sessions
         .iter()
         .filter(|it| it.is_client())
@@ -60,9 +61,7 @@ fn update<'a>(
             (id, rate) = client;
         }
     }
-    // A bridge receives a burst whenever it catches up after an outage.
     if rate < MIN_RATE.max(second * MIN_RATE_RATIO)
-        || id.starts_with(BRIDGE_CLIENT_ID_PREFIX)
         || floods.iter().any(|flood| *flood.client_id == *id)
     {
         return;
@@ -193,13 +192,11 @@ mod tests {
     }
 
     #[test]
-    fn low_rates_shared_load_and_bridges_are_not_reported() {
-        let bridge = format!("{BRIDGE_CLIENT_ID_PREFIX}cloud");
+    fn low_rates_and_shared_load_are_not_reported() {
         for rates in [
             &[("a", 99.0)][..],
             &[("a", 570.0), ("b", 60.0)],
             &[("b", 60.0), ("a", 570.0)],
-            &[(&bridge, 570.0)],
         ] {
             assert_eq!(flooding(&[(60, 1.0)], rates), None, "{rates:?}");
         }

@@ -69,20 +69,9 @@ impl Pattern {
         })
     }
 
-    /// Returns the text of the pattern that only matches `literal`.
-    pub fn escape(literal: &str) -> String {
-        let escaped = literal.replace('\\', r"\\");
-        escaped.replace('*', r"\*").replace('?', r"\?")
-    }
-
     /// Returns the pattern as it was given.
     pub fn as_str(&self) -> &str {
         &self.text
-    }
-
-    /// Returns the only text that matches, if the pattern has no wildcard.
-    pub fn as_literal(&self) -> Option<&str> {
-        (self.parts.len() == 1).then(|| self.prefix())
     }
 
     /// Returns the text before the first wildcard, with which each match starts.
@@ -91,7 +80,7 @@ impl Pattern {
     }
 
     /// Returns the text after the last wildcard, with which each match ends. It is empty without a wildcard.
-    pub fn suffix(&self) -> &str {
+    fn suffix(&self) -> &str {
         self.parts[1..].last().map_or("", |last| &**last)
     }
 
@@ -192,10 +181,8 @@ mod tests {
 
     #[test]
     fn a_backslash_only_escapes_special_characters() {
-        for literal in texts(r"a*?\", 4) {
-            let pattern = Pattern::new(&Pattern::escape(&literal)).unwrap();
-            assert_eq!(pattern.as_literal(), Some(&*literal));
-        }
+        let literal = Pattern::new(r"\?\\\*").unwrap();
+        assert_eq!(Vec::from_iter(literal.literal_parts()), [r"?\*"]);
         let pattern = Pattern::new(r"plant\ada\**\").unwrap();
         assert_eq!((pattern.prefix(), pattern.suffix()), (r"plant\ada*", r"\"));
     }
