@@ -10,6 +10,8 @@ use dunlin_testkit::settings::{expect_error, expect_output, run};
 use dunlin_testkit::{Daemon, Events, LISTENER, dial};
 use serde_json::{Value, json};
 
+use crate::sign_in::broker_with_provider;
+
 const TENANTS: &str = "tenants = [{ name = 'acme' }, { name = 'acme2' }]\n";
 
 fn header(token: &str) -> String {
@@ -146,6 +148,17 @@ fn no_token_outlives_that_of_its_creator() {
     assert_eq!(created["expires_at"], end);
     let setting = json!({ "set": { "admin.tokens.b.token": "0123456789abcdef" } });
     assert_eq!(send(&broker, &creator, "POST settings", &setting).0, 403);
+}
+
+#[test]
+fn a_token_outlives_the_sign_in_of_its_creator() {
+    let (broker, provider) = broker_with_provider();
+    expect_output(&broker, "config set admin.oidc.roles.0.role=admin", "Saved");
+    let person = provider.sign_in(&broker, &broker);
+    let endless = json!({ "name": "a", "role": "read" });
+    let (status, created) = send(&broker, &person, "POST tokens", &endless);
+    assert_eq!(status, 200, "{created}");
+    assert_eq!(created["expires_at"], Value::Null);
 }
 
 #[test]

@@ -175,13 +175,13 @@ fn parse(call: &Call, request: NewApiToken) -> Answer<AdminToken> {
     Ok(token)
 }
 
-/// Returns the end of a new token, which can't outlive that of the caller.
+/// Returns the end of a new token, which can't outlive the token that creates it.
 fn expiry(call: &Call, wanted: Option<u64>, now: u64) -> Answer<Option<u64>> {
     if wanted.is_some_and(|end| end <= now || end > MAX_EXPIRES_AT) {
         let what = "expires_at: must be in the future, in milliseconds since 1970";
         return Err(reply::bad_request(what));
     }
-    let own = call.admin.tokens.owner_of(&call.caller)?.expires_at;
+    let own = call.admin.tokens.end_of_access(&call.caller)?;
     match wanted.zip(own) {
         Some((wanted, own)) if wanted > own => {
             let what = format!(

@@ -58,6 +58,7 @@ pub struct NewApiToken {
     #[serde(default)]
     pub topics: Vec<String>,
     /// End in milliseconds since 1970. It can't be later than that of the caller's token, which is the default.
+    /// The end of a person's sign-in is no limit.
     #[serde(default)]
     #[schemars(range(max = MAX_EXPIRES_AT))]
     pub expires_at: Option<u64>,

@@ -100,6 +100,13 @@ impl AdminTokens {
         owner.filter(is_same).ok_or_else(|| Refusal::Token.reply())
     }
 
+    /// Returns the time at which access that the caller hands out must end: that of its token. The end of a sign-in doesn't
+    /// count, because a person can sign in again.
+    pub(crate) fn end_of_access(&self, caller: &Caller) -> Answer<Option<u64>> {
+        let owner = self.owner_of(caller)?;
+        Ok(owner.expires_at.filter(|_| owner.kind != TokenKind::Person))
+    }
+
     /// Refuses a caller whose token is no longer [admitted](Self::still_admit).
     pub(crate) fn check(&self, caller: &Caller) -> Answer<()> {
         if self.still_admit(caller) {

@@ -11,7 +11,6 @@ use tokio::time::sleep;
 use super::check::refusal;
 use crate::call::Call;
 use crate::context::Admin;
-use crate::http::credentials::TokenKind;
 use crate::http::reply::{self, Answer};
 use crate::tokens::needs_update;
 
@@ -61,12 +60,10 @@ pub(super) fn to_store(
     let access = next.within("admin");
     let stored = stored.index();
     let mut objects = access.objects().into_iter();
-    if objects.any(|(key, object)| stored.get(&key) != Some(object)) {
-        let owner = call.admin.tokens.owner_of(&call.caller)?;
-        if owner.kind != TokenKind::Person && owner.expires_at.is_some() {
-            let what = "a token that expires can only remove entries of `admin`; create tokens with `dunlin tokens add`";
-            return Err(reply::error(ErrorCode::Forbidden, what));
-        }
+    let has_new_access = objects.any(|(key, object)| stored.get(&key) != Some(object));
+    if has_new_access && call.admin.tokens.end_of_access(&call.caller)?.is_some() {
+        let what = "a token that expires can only remove entries of `admin`; create tokens with `dunlin tokens add`";
+        return Err(reply::error(ErrorCode::Forbidden, what));
     }
     Ok(next)
 }
