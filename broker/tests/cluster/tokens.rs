@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use dunlin_testkit::managed::{delete, get, succeed};
-use dunlin_testkit::{Daemon, Events};
+use dunlin_testkit::{Daemon, Events, Wait};
 use serde_json::json;
 
-use crate::nodes::{expect_voters, three_nodes_with};
+use crate::nodes::{SHORT_LEASE, expect_voters, three_nodes_with};
 
 fn status(node: &Daemon, header: &str, path: &str) -> u16 {
     node.http_with("GET", &format!("/api/v1/{path}"), header, "")
@@ -47,4 +47,23 @@ fn a_token_keeps_its_limits_on_all_nodes_and_its_streams_end_with_it() {
         assert_eq!(status(node, &reader, "me"), 401);
         assert_eq!(status(node, &clients, "me"), 200);
     }
+}
+
+#[test]
+fn a_node_that_could_miss_a_revocation_lets_managed_tokens_only_read() {
+    let mut nodes = three_nodes_with(SHORT_LEASE);
+    let body = json!({ "name": "backend", "role": "operate" });
+    let created = succeed(&nodes[0], "POST", "tokens", &body);
+    let token = created["token"].as_str().expect("a token");
+    let header = format!("Authorization: Bearer {token}\r\nContent-Type: application/json\r\n");
+    nodes[1].crash();
+    nodes[2].crash();
+    for path in ["/api/v1/publish", "/api/v1/bans"] {
+        // The body is invalid, so that the request has no effect while the lease lasts.
+        Wait::seconds(30).matching(
+            || nodes[0].http_with("POST", path, &header, "{}"),
+            |(status, _, text)| *status == 503 && text.contains("revoked"),
+        );
+    }
+    assert_eq!(status(&nodes[0], &header, "me"), 200);
 }

@@ -17,6 +17,7 @@ use super::table::ROUTES;
 use crate::audit::requests::AuditedRequest;
 use crate::call::Call;
 use crate::context::Admin;
+use crate::http::credentials::TokenKind;
 use crate::http::guard::{Caller, Refusal};
 use crate::http::places::Place;
 use crate::http::query;
@@ -123,7 +124,7 @@ async fn check_and_respond(
         slot.take_if(|_| waiting.reserve(place, caller, request.body.len()).is_ok());
     }
     // The token may have been revoked while the body was on its way.
-    admin.tokens.check(caller)?;
+    check_token(admin, caller, route)?;
     let node_request = NodeRequest::new(caller, head, &request.parameters, &request.body);
     arguments.extend(request.parameters.clone());
     let call = Call {
@@ -158,6 +159,22 @@ pub(crate) fn check_role(caller: &Caller, route: &Route) -> Answer<()> {
         "this request needs a token with the role {needed}, but this one has the role {role}"
     );
     Err(reply::error(ErrorCode::Forbidden, &what))
+}
+
+/// Refuses a token that is no longer valid. A node without a majority may have missed the revocation of a managed token, so
+/// that token can only read there. Its messages and bans would reach the cluster later.
+fn check_token(admin: &Admin, caller: &Caller, route: &Route) -> Answer<()> {
+    if caller.is_node {
+        return Ok(());
+    }
+    let owner = admin.tokens.owner_of(caller)?;
+    if owner.kind != TokenKind::Managed || route.contract.method == "GET" {
+        return Ok(());
+    }
+    admin.catalog.check_available().map_err(|error| {
+        let what = format!("cannot check whether this token was revoked: {error}");
+        reply::error(ErrorCode::Unavailable, &what)
+    })
 }
 
 /// Handles a request on this node, on the node named in its `node` parameter, or on all nodes.
