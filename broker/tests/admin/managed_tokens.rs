@@ -177,6 +177,8 @@ fn the_tokens_of_a_tenant_stay_within_it_and_end_with_it() {
     let (_, listed) = send(&broker, &acme, "GET tokens", &Value::Null);
     assert_eq!(listed["tokens"].as_array().map(Vec::len), Some(2));
     assert_eq!(listed["tokens"][0]["topics"], json!(["$tenant/acme/#"]));
+    assert_eq!(listed["tokens"][0]["created_by"], "ops@acme");
+    assert_eq!(listed["tokens"][1]["created_by"], "operator");
 
     let configure = |tenants: &str| {
         broker.configure(&format!("{tenants}{LISTENER}"));

@@ -155,9 +155,9 @@ fn rules_stay_within_the_topics_of_the_token() {
         (403, "$queue/+"),
         (403, "$stream/jobs"),
         (403, "$tenant/acme/devices/a"),
+        (403, "$share/group/devices/a"),
         // A user's own rule would override the pattern that denies the keys.
         (403, "devices/pump/#"),
-        (400, "$share/group/devices/a"),
         (400, "devices/%u/state"),
     ] {
         expect(
@@ -188,6 +188,9 @@ fn rules_stay_within_the_topics_of_the_token() {
     ] {
         expect(&daemon, "operator", 200, "POST acl", &other);
     }
+    // A conflict would tell that the rule exists.
+    let hidden = rule("first", "read", "other");
+    expect(&daemon, "fleet", 403, "POST acl", &hidden);
     assert_eq!(
         expect(&daemon, "fleet", 200, "GET acl", &Value::Null)["total"],
         2

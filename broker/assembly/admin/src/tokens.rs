@@ -26,10 +26,17 @@ use crate::tenant_scope;
 const PREFIX: &str = "dunlin_";
 
 pub async fn list(call: &Call) -> Answer<ApiTokens> {
+    let own = &call.caller.tenant;
     let accepted = call.admin.tokens.accepted();
     let mut tokens = Vec::from_iter(accepted.admin_tokens().iter().map(describe));
     for (name, record) in call.admin.catalog.current().tokens() {
         let token = record.to_admin_token(&name);
+        // Tenants don't learn the names of the operator's people and tokens.
+        let created_by = if own.is_some() && !record.is_by_tenant {
+            Some("operator".into())
+        } else {
+            record.created_by
+        };
         tokens.push(ApiToken {
             name,
             role: record.role,
@@ -38,10 +45,9 @@ pub async fn list(call: &Call) -> Answer<ApiTokens> {
             expires_at: record.expires_at,
             managed: true,
             created_at: Some(record.created_at),
-            created_by: record.created_by,
+            created_by,
         });
     }
-    let own = &call.caller.tenant;
     tokens.retain(|token| own.is_none() || token.tenant == *own);
     tokens.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(ApiTokens { tokens })
@@ -65,6 +71,7 @@ pub async fn create(call: &Call, request: NewApiToken) -> Answer<ApiTokenCreated
         expires_at,
         created_at: now,
         created_by: creator.map(|name| shorten_author(name).into()),
+        is_by_tenant: call.caller.tenant.is_some(),
     };
     let add = |next: &mut Catalog| {
         let added = next.add_token(&wanted.name, &record);

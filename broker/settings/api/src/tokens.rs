@@ -87,7 +87,8 @@ responses! {
         pub managed: bool,
         /// Creation of a managed token, in milliseconds since 1970.
         pub created_at: Option<u64>,
-        /// Name of the token or person that has created a managed token.
+        /// Name of the token or person that has created a managed token. Tenants see `operator` for those outside
+        /// their tenant.
         pub created_by: Option<String>,
     }
 

@@ -33,6 +33,8 @@ pub struct TokenRecord {
     /// Creation in milliseconds since 1970.
     pub created_at: u64,
     pub created_by: Option<String>,
+    /// Whether the creator was limited to the tenant of the token.
+    pub is_by_tenant: bool,
 }
 
 /// Reason why a token cannot be added.
@@ -140,13 +142,14 @@ mod tests {
             expires_at: Some(created_at + 10),
             created_at,
             created_by: Some("ada".into()),
+            is_by_tenant: false,
         }
     }
 
     #[test]
     fn the_format_is_stable_and_unknown_parts_admit_nobody() {
         let golden = format!(
-            r#"{{"sha256":"{}","role":"publish","tenant":"acme","topics":["a/#"],"expires_at":11,"created_at":1,"created_by":"ada"}}"#,
+            r#"{{"sha256":"{}","role":"publish","tenant":"acme","topics":["a/#"],"expires_at":11,"created_at":1,"created_by":"ada","is_by_tenant":false}}"#,
             "00".repeat(32)
         );
         assert_eq!(to_json(&token(Some("acme"), 1)), golden);

@@ -57,6 +57,7 @@ fn list(listing: &Listing) -> Rules {
 
 pub async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {
     tenant_checks::check_rule_names(call, &rule)?;
+    token_checks::check_rule_names(&call.caller, &rule)?;
     let edit = Edit::CreateRule(rule.clone());
     let scope = Scope::for_caller(call);
     change::catalog_to_change(call, scope.reason_rules_cannot_be_created()).await?;

@@ -43,8 +43,18 @@ pub fn is_limited(caller: &Caller) -> bool {
 
 /// Returns whether the caller may see a managed rule, also if it is limited to a tenant.
 pub fn shows_rule(caller: &Caller, users: &OwnUsers, rule: &RuleRecord) -> bool {
-    let is_in_scope = || rule.user.is_some() && check_topic(caller, &rule.topic).is_ok();
-    owns_rule(caller, users, rule) && (!is_limited(caller) || is_in_scope())
+    owns_rule(caller, users, rule) && check_rule_names(caller, rule).is_ok()
+}
+
+/// Refuses a rule that the caller could not see. Comes before the lookup, whose conflict would reveal such a rule.
+pub fn check_rule_names(caller: &Caller, rule: &RuleRecord) -> Answer<()> {
+    if !is_limited(caller) {
+        return Ok(());
+    }
+    if rule.user.is_none() {
+        return Err(refusal("each rule must name a managed user"));
+    }
+    check_topic(caller, &rule.topic)
 }
 
 /// Checks whether the caller may create, change or delete the users with these names.
