@@ -4,8 +4,7 @@ use std::cell::Cell;
 
 use dunlin_api::ErrorCode;
 use dunlin_api::tokens::{
-    ApiToken, ApiTokenCreated, ApiTokenDeleted, ApiTokens, MAX_EXPIRES_AT, MAX_NAME_BYTES,
-    NewApiToken, ROLES,
+    ApiToken, ApiTokenCreated, ApiTokenDeleted, ApiTokens, MAX_NAME_BYTES, NewApiToken, ROLES,
 };
 use dunlin_audit::notes;
 use dunlin_catalog::tokens::{AddTokenError, TokenRecord};
@@ -184,7 +183,7 @@ fn parse(call: &Call, request: NewApiToken) -> Answer<AdminToken> {
 
 /// Returns the end of a new token, which can't outlive the token that creates it.
 fn expiry(call: &Call, wanted: Option<u64>, now: u64) -> Answer<Option<u64>> {
-    if wanted.is_some_and(|end| end <= now || end > MAX_EXPIRES_AT) {
+    if wanted.is_some_and(|end| end <= now) {
         let what = "expires_at: must be in the future, in milliseconds since 1970";
         return Err(reply::bad_request(what));
     }

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::access::{date, read_date};
 use crate::operation::{Operation, Role};
 
 pub const LIST: Operation<(), ApiTokens> = Operation::get(
@@ -37,8 +38,6 @@ pub const ROLES: [&str; 7] = [
 ];
 /// Maximum length of a name, without its tenant.
 pub const MAX_NAME_BYTES: usize = 64;
-/// End of the year 9999, in milliseconds since 1970.
-pub const MAX_EXPIRES_AT: u64 = 253_402_300_799_999;
 
 /// Token to create.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -59,8 +58,12 @@ pub struct NewApiToken {
     pub topics: Vec<String>,
     /// End in milliseconds since 1970. It can't be later than that of the caller's token, which is the default.
     /// The end of a person's sign-in is no limit.
-    #[serde(default)]
-    #[schemars(range(max = MAX_EXPIRES_AT))]
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "read_date"
+    )]
+    #[schemars(schema_with = "date")]
     pub expires_at: Option<u64>,
 }
 

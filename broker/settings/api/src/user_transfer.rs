@@ -47,7 +47,7 @@ pub const DELETE: Operation<UserNames, UsersDeleted> = Operation::post(
 .open_to_tenants()
 .parameters(&[VERSION, DRY_RUN]);
 
-/// Maximum number of managed users. Each takes two of the 4,194,304 entries that the metadata log allows.
+/// Maximum number of managed users. Each takes up to five of the 16,777,216 entries that the metadata log allows.
 pub const MAX_USERS: usize = 2_000_000;
 /// Number of users that one request may import or delete. They are one change, which blocks all others meanwhile.
 pub const MAX_USERS_PER_IMPORT: usize = 25_000;

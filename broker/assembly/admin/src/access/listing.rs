@@ -10,7 +10,6 @@ use dunlin_catalog::profiles::ScannedUser;
 use dunlin_connection::LabelCondition;
 use dunlin_os::blocking::in_background;
 
-use super::token_checks;
 use crate::call::Call;
 use crate::http::guard::Caller;
 use crate::http::reply::{self, Answer};
@@ -60,7 +59,7 @@ impl Listing {
     /// Returns the access policies of the listeners. A tenant's caller and the role `users` get none, because their
     /// files are the operator's.
     pub fn policies(&self) -> impl Iterator<Item = &AccessPolicy> {
-        let is_limited = self.own_users.is_limited() || token_checks::is_limited(&self.caller);
+        let is_limited = self.caller.is_limited();
         let visible = self.policies.iter().filter(move |_| !is_limited);
         visible.map(|(_, policy)| &**policy)
     }

@@ -1,23 +1,19 @@
 //! Converts the attributes, dates and overlaps of users between the API and the catalog.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use dunlin_api::access::User;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::profiles::{Expiry, ProfileChange};
-use dunlin_text::timestamps::unix_millis;
 
 use crate::context::Admin;
-
-pub fn now_ms() -> u64 {
-    unix_millis(SystemTime::now())
-}
+use crate::oidc::provider::system_time_ms;
 
 /// Returns a managed user as the API shows it.
 pub fn describe(catalog: &Catalog, name: &str) -> User {
     let profile = catalog.profile(name);
-    let now = now_ms();
+    let now = system_time_ms();
     User {
         name: name.into(),
         managed: true,

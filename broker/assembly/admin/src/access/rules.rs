@@ -139,7 +139,7 @@ pub async fn delete(call: &Call) -> Answer<AccessChanged> {
     let is_visible = |rule| token_checks::shows_rule(&call.caller, &OwnUsers::of(call), &rule);
     let owner = match &call.caller.tenant {
         Some(_) => Some("the tenant"),
-        None => token_checks::is_limited(&call.caller).then_some("this token"),
+        None => token_checks::applies_to(&call.caller).then_some("this token"),
     };
     if let Some(owner) = owner
         && !base.rule(id).is_some_and(is_visible)
@@ -164,7 +164,7 @@ fn require_confirmation(call: &Call, effect: Option<String>) -> Answer<()> {
         if let Some(tenant) = &call.caller.tenant {
             return Err(tenant_scope::refusal(tenant, what));
         }
-        if token_checks::is_limited(&call.caller) {
+        if token_checks::applies_to(&call.caller) {
             return Err(token_checks::refusal(what));
         }
     }

@@ -94,7 +94,7 @@ impl Scope {
     /// Returns the scope with the restrictions of the caller's tenant or role.
     pub fn for_caller(call: &Call) -> Self {
         Scope {
-            is_limited: call.caller.tenant.is_some() || token_checks::is_limited(&call.caller),
+            is_limited: call.caller.is_limited(),
             ..Scope::of(&call.admin)
         }
     }

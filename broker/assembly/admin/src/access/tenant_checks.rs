@@ -5,7 +5,6 @@ use dunlin_auth::PasswordHash;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::MAX_RULES;
 use dunlin_catalog::rules::rule_record;
-use dunlin_config::AdminRole;
 use dunlin_topic::{TopicFilter, tenant};
 
 use crate::call::Call;
@@ -15,8 +14,7 @@ use crate::tenant_scope::{self, OwnUsers, shares};
 
 /// Refuses a valid hash that would delay the logins of others, because all logins share a few threads.
 pub fn check_hash_cost(caller: &Caller, hash: &str) -> Result<(), String> {
-    let is_limited = caller.tenant.is_some() || caller.role == AdminRole::Users;
-    if is_limited && PasswordHash::parse(hash).is_ok_and(|hash| hash.is_expensive()) {
+    if caller.is_limited() && PasswordHash::parse(hash).is_ok_and(|hash| hash.is_expensive()) {
         return Err(
             "is too expensive to verify for the user of a tenant or of the role users: set a new password".into(),
         );

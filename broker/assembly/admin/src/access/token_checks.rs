@@ -37,7 +37,7 @@ struct Privileges<'a> {
 }
 
 /// Returns whether the caller has the role `users`.
-pub fn is_limited(caller: &Caller) -> bool {
+pub fn applies_to(caller: &Caller) -> bool {
     caller.role == AdminRole::Users
 }
 
@@ -48,7 +48,7 @@ pub fn shows_rule(caller: &Caller, users: &OwnUsers, rule: &RuleRecord) -> bool 
 
 /// Refuses a rule that the caller could not see. Comes before the lookup, whose conflict would reveal such a rule.
 pub fn check_rule_names(caller: &Caller, rule: &RuleRecord) -> Answer<()> {
-    if !is_limited(caller) {
+    if !applies_to(caller) {
         return Ok(());
     }
     if rule.user.is_none() {
@@ -95,7 +95,7 @@ pub fn refusal(why: &str) -> Reply {
 impl<'a> Privileges<'a> {
     /// Returns `None` if the caller needs no checks.
     fn of(call: &'a Call, base: &Catalog) -> Option<Self> {
-        if !is_limited(&call.caller) {
+        if !applies_to(&call.caller) {
             return None;
         }
         // Listeners with their own files count too, because a user of the same name can take over their sessions.

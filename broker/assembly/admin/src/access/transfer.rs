@@ -25,6 +25,7 @@ use super::{change, passwords, profiles, token_checks};
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::http::request_body::BodyLimits;
+use crate::oidc::provider::system_time_ms;
 use crate::tenant_scope::{self, OwnUsers};
 
 /// Limits of an import request. Its bytes fit the maximum number of users with the longest names and hashes, and 400
@@ -124,7 +125,7 @@ impl Import {
             may_replace,
             keep_old: self.keep_old,
             superusers: self.superusers.clone(),
-            now_ms: profiles::now_ms(),
+            now_ms: system_time_ms(),
         }
     }
 
@@ -234,7 +235,7 @@ fn superusers(call: &Call, scope: &Scope, records: &UserRecords) -> Answer<Super
     if let Some(tenant) = &call.caller.tenant {
         return Err(tenant_scope::refusal(tenant, &what));
     }
-    if token_checks::is_limited(&call.caller) {
+    if token_checks::applies_to(&call.caller) {
         return Err(token_checks::refusal(&what));
     }
     if let Some(reason) = scope.reason_rules_cannot_be_created() {

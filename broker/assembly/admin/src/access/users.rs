@@ -15,12 +15,12 @@ use dunlin_topic::tenant;
 
 use super::listing::Listing;
 use super::passwords::new_hash;
-use super::profiles::{self, now_ms};
 use super::status::Scope;
 use super::user_limits::{UserLimits, stored_bytes};
-use super::{change, token_checks};
+use super::{change, profiles, token_checks};
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
+use crate::oidc::provider::system_time_ms;
 use crate::tenant_scope::OwnUsers;
 
 pub async fn page(call: &Call) -> Answer<Users> {
@@ -161,7 +161,7 @@ pub async fn create(call: &Call, user: NewUser) -> Answer<UserAdded> {
         name: name.clone(),
         hash,
         profile,
-        now_ms: now_ms(),
+        now_ms: system_time_ms(),
     };
     let check = |base: &Catalog| {
         token_checks::check_users(call, base, [&name])?;
@@ -234,7 +234,7 @@ pub async fn set_password(call: &Call, request: NewPassword) -> Answer<PasswordC
     let keep_old = profiles::overlap(request.keep_old_seconds);
     let (hash, password) = new_hash(&call.caller, request).await?;
     profiles::prepare_overlap(&call.admin, keep_old).await;
-    let now_ms = now_ms();
+    let now_ms = system_time_ms();
     let edit = Edit::SetPassword {
         name: name.clone(),
         hash,
@@ -262,7 +262,7 @@ pub async fn patch(call: &Call, changes: UserChanges) -> Answer<AccessChanged> {
         name: name.clone(),
         profile,
         ends_overlap: changes.end_old_password,
-        now_ms: now_ms(),
+        now_ms: system_time_ms(),
     };
     let check = |base: &Catalog| {
         token_checks::check_users(call, base, [&name])?;

@@ -52,9 +52,14 @@ impl Caller {
         Err(reply::error(ErrorCode::Forbidden, &what))
     }
 
+    /// Returns whether the caller is limited to a tenant, or has a scoped role.
+    pub fn is_limited(&self) -> bool {
+        self.tenant.is_some() || self.role.is_scoped()
+    }
+
     /// Returns whether the caller may read `/metrics`.
     pub fn may_read_metrics(&self) -> bool {
-        self.tenant.is_none() && self.role.includes(AdminRole::Metrics)
+        !self.is_limited()
     }
 
     pub fn for_audit(&self) -> dunlin_audit::entry::Caller<'_> {

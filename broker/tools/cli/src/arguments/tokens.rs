@@ -1,12 +1,7 @@
 //! Commands for the tokens of the API.
 
-use std::time::SystemTime;
-
 use clap::Subcommand;
 use dunlin_api::tokens::ROLES;
-use dunlin_config::Timestamp;
-use dunlin_text::durations;
-use dunlin_text::timestamps::unix_millis;
 
 use super::api::ApiOptions;
 
@@ -29,9 +24,9 @@ pub enum TokensCommand {
         /// Tenant to which the token is limited [default: that of your own token]
         #[arg(long, value_name = "NAME")]
         tenant: Option<String>,
-        /// End of the token: a duration such as 90d, a date, or an RFC 3339 time [default: that of your own token]
-        #[arg(long = "expires", value_name = "TIME", value_parser = parse_expiry)]
-        expires_at: Option<u64>,
+        /// End of the token: a duration such as 90d, 2030-01-01 or 2030-01-01T12:00:00Z [default: that of your own token]
+        #[arg(long, value_name = "TIME")]
+        expires: Option<String>,
         #[command(flatten)]
         api: ApiOptions,
     },
@@ -42,13 +37,4 @@ pub enum TokensCommand {
         #[command(flatten)]
         api: ApiOptions,
     },
-}
-
-/// Returns milliseconds since 1970.
-fn parse_expiry(text: &str) -> Result<u64, &'static str> {
-    let later = durations::parse(text).and_then(|duration| SystemTime::now().checked_add(duration));
-    let end = later.map(unix_millis);
-    end.or_else(|| Timestamp::parse(text).map(|end| end.0)).ok_or(
-        "expected a duration such as 90d, or a date or time such as 2027-01-31 or 2027-01-31T12:00:00Z",
-    )
 }

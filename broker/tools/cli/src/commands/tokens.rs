@@ -8,6 +8,7 @@ use dunlin_text::timestamps::format_utc;
 use super::api_client::calls::call_and_show;
 use super::output::{cell, name_cell, names, pending_nodes};
 use super::table::{Column, format_items_or};
+use super::users::parse_expiry;
 use crate::arguments::TokensCommand;
 use crate::error::Result;
 
@@ -40,9 +41,10 @@ pub fn tokens(command: TokensCommand) -> Result<()> {
             role,
             topics,
             tenant,
-            expires_at,
+            expires,
             api,
         } => {
+            let expires_at = expires.as_deref().map(parse_expiry).transpose()?.flatten();
             let token = NewApiToken {
                 name,
                 role,

@@ -22,6 +22,7 @@ use dunlin_auth::generate_password;
 use dunlin_text::durations::format_millis;
 use dunlin_text::printable::printable;
 
+pub(super) use self::dates::parse_expiry;
 use self::secrets::SecretOutput;
 pub use self::sheet::parse_users;
 use crate::arguments::{PasswordOptions, ProfileOptions, UserSetOptions, UsersCommand};
@@ -100,11 +101,7 @@ fn set(options: &UserSetOptions) -> Result<()> {
 
 /// Returns the value of `--expires` as requests have it: `None` without the option, and `Some(None)` for `never`.
 fn expiry(profile: &ProfileOptions) -> Result<Option<Option<u64>>> {
-    profile
-        .expires
-        .as_deref()
-        .map(dates::parse_expiry)
-        .transpose()
+    profile.expires.as_deref().map(parse_expiry).transpose()
 }
 
 /// Reads or generates a password, and sends the `request` for it.

@@ -1,9 +1,9 @@
-//! Dates of users in options and files. The API has them in milliseconds since 1970.
+//! Dates in options and in files of users. The API has them in milliseconds since 1970.
 
 use std::time::SystemTime;
 
 use dunlin_api::access::DATES;
-use dunlin_sdk::rfc3339;
+use dunlin_config::Timestamp;
 use dunlin_text::durations;
 use dunlin_text::timestamps::{format_utc, unix_millis};
 
@@ -11,10 +11,8 @@ use crate::error::{Context, Result};
 
 /// Parses a date, a time with its zone, or milliseconds since 1970. A date stands for its beginning in UTC.
 pub fn parse(text: &str) -> Option<u64> {
-    let date = text.parse::<u64>().ok().or_else(|| {
-        let time = rfc3339::parse(text).or_else(|| rfc3339::parse(&format!("{text}T00:00:00Z")))?;
-        u64::try_from(time.as_millis()).ok()
-    });
+    let time = Timestamp::parse(text).map(|time| time.0);
+    let date = time.or_else(|| text.parse().ok());
     date.filter(|date| DATES.contains(date))
 }
 
