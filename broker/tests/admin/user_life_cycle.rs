@@ -112,7 +112,8 @@ fn both_passwords_work_until_the_old_one_ends() {
     assert_eq!(listed(&daemon, "uses_old_password=true"), "ada");
     assert_eq!(listed(&daemon, "uses_old_password=false"), "bob");
     assert!(users(&daemon, "list --uses-old-password").contains("in use, ends 2"));
-    assert!(!is_accepted(&daemon, "ada", text(&lost["password"])));
+    // The broker can't tell whether a device has stored the first password.
+    assert!(is_accepted(&daemon, "ada", text(&lost["password"])));
 
     assert!(is_accepted(&daemon, "ada", text(&rotated["password"])));
     WAIT.until("the first login", || {

@@ -56,7 +56,7 @@ pub async fn create(call: &Call, request: NewApiToken) -> Answer<ApiTokenCreated
     let now = system_time_ms();
     let expires_at = expiry(call, request.expires_at, now)?;
     let wanted = parse(call, request)?;
-    if !call.admin.catalog.supports_tokens() {
+    if !call.admin.catalog.supports_version_7() {
         return Err(needs_update());
     }
     let secret = random().map_err(|error| reply::error(ErrorCode::Internal, &error.to_string()))?;

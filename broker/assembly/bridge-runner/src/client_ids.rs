@@ -88,7 +88,7 @@ async fn serve(
                 request.first_id.clone_from(id);
             }
         }
-        let can_store = catalog.is_writable() && catalog.supports_bridge_ids();
+        let can_store = catalog.is_writable() && catalog.supports_version_7();
         if can_store {
             let outcome = store_missing(&catalog, &batch).await;
             if let Err(error) = &outcome

@@ -143,7 +143,7 @@ pub enum Denial {
     /// password, so that it doesn't learn which users exist (reason code 0x86).
     #[error("bad user name or password")]
     Unverified,
-    /// The client has the earlier password of a managed user, whose overlap has ended. It gets the same answer as for a
+    /// The client has an earlier password of a managed user, whose overlap has ended. It gets the same answer as for a
     /// wrong password, but is not guessing (reason code 0x86).
     #[error("bad user name or password")]
     EndedPassword,

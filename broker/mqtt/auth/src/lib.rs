@@ -78,9 +78,9 @@ pub use login::{Login, LoginStatus, PasswordVersion, UserGeneration};
 pub use managed::ManagedAccess;
 pub use password::{
     EmqxScheme, FirstLogins, GeneratedPassword, HashError, HashFunction, HashingBacklog,
-    HashingPool, InvalidHash, OldPassword, PasswordAuthenticator, PasswordFile, PasswordFileChange,
-    PasswordHash, SaltPosition, UserList, delete_user, generate_password, hash_password,
-    set_password,
+    HashingPool, InvalidHash, MAX_OLD_PASSWORDS, OldPassword, PasswordAuthenticator, PasswordFile,
+    PasswordFileChange, PasswordHash, SaltPosition, UserList, delete_user, generate_password,
+    hash_password, set_password,
 };
 pub use principal::{Principal, PrincipalDetails, SUPERUSER_ATTRIBUTE};
 pub use recheck::{InvalidRecheckInterval, Recheck};

@@ -25,5 +25,5 @@ pub use first_logins::FirstLogins;
 pub use generated::{GeneratedPassword, generate_password};
 pub use hash::{HashError, PasswordHash, hash_password};
 pub use pool::{HashingBacklog, HashingPool};
+pub use users::{MAX_OLD_PASSWORDS, OldPassword, UserList};
 pub(crate) use users::{ManagedUsers, Passwords};
-pub use users::{OldPassword, UserList};

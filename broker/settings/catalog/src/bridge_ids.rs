@@ -8,9 +8,6 @@ use dunlin_entries::Changes;
 
 use crate::catalog::{BRIDGE_ID, Catalog};
 
-/// First cluster version in which the metadata log may have these records. A node of 0.5.0 would report them as invalid.
-pub(crate) const CLUSTER_VERSION: u16 = 7;
-
 impl Catalog {
     pub fn bridge_id(&self, bridge: &str) -> Option<String> {
         self.read(&format!("{BRIDGE_ID}{bridge}"))

@@ -17,7 +17,7 @@ use crate::catalog::{
 };
 use crate::error::InvalidRecord;
 use crate::feeds;
-use crate::profiles::{Profile, parse_old_password};
+use crate::profiles::{Overlap, Profile};
 use crate::rules::parse_rule;
 use crate::settings::Revision;
 use crate::sign_ins::SignIn;
@@ -52,7 +52,7 @@ impl Catalog {
             Kind::Profile => Profile::parse(value).map(|_| ()).ok_or_else(malformed),
             // An invalid old hash lets nobody in, and must not stand in the way of a new password.
             Kind::Rotation if key.starts_with(OLD_PASSWORD) => {
-                parse_old_password(value).map(|_| ()).ok_or_else(malformed)
+                Overlap::parse(value).map(|_| ()).ok_or_else(malformed)
             }
             Kind::Rotation => Ok(()),
             Kind::Rule => {

@@ -3,7 +3,7 @@
 use dunlin_entries::{Changes, Entries};
 
 use crate::catalog::{Catalog, OLD_PASSWORD, PROFILE};
-use crate::profiles::{Profile, parse_old_password};
+use crate::profiles::{Overlap, Profile};
 
 /// Length of the date and the separator at the start of a key.
 const DATE_BYTES: usize = 17;
@@ -16,6 +16,8 @@ pub(crate) struct Deadlines {
     date_ms: u64,
     expiries: Index,
     overlaps: Index,
+    /// Ends of the passwords that end before the other earlier passwords of their users.
+    early_ends: Index,
 }
 
 /// Keys `DATE/NAME`, with the date in 16 hexadecimal digits. Takes half the memory of a `BTreeSet`.
@@ -25,10 +27,12 @@ struct Index(Entries);
 impl Deadlines {
     /// Replaces the deadlines of `older` with those of `catalog`.
     pub fn update(&mut self, catalog: &Catalog, older: &Catalog) {
-        let expiry = |stored: &str| Profile::read(Some(stored)).expires_at;
+        let expiry = |stored: &str| Vec::from_iter(Profile::read(Some(stored)).expires_at);
         self.expiries.update(PROFILE, expiry, catalog, older);
-        let end = |stored: &str| parse_old_password(stored).map(|old| old.until);
+        let end = |stored: &str| Vec::from_iter(Overlap::parse(stored).map(|overlap| overlap.end));
         self.overlaps.update(OLD_PASSWORD, end, catalog, older);
+        self.early_ends
+            .update(OLD_PASSWORD, early_ends, catalog, older);
     }
 
     pub fn is_empty(&self) -> bool {
@@ -40,7 +44,7 @@ impl Deadlines {
     pub fn crossed(&self, now_ms: u64) -> impl Iterator<Item = &str> {
         let earlier = self.date_ms.min(now_ms);
         let later = self.date_ms.max(now_ms);
-        let indexes = [&self.expiries, &self.overlaps].into_iter();
+        let indexes = [&self.expiries, &self.overlaps, &self.early_ends].into_iter();
         indexes.flat_map(move |index| index.names(index.count(earlier), index.count(later)))
     }
 
@@ -51,7 +55,7 @@ impl Deadlines {
 
     /// Returns the first deadline that is not in effect yet.
     pub fn next_date(&self) -> Option<u64> {
-        let indexes = [&self.expiries, &self.overlaps].into_iter();
+        let indexes = [&self.expiries, &self.overlaps, &self.early_ends].into_iter();
         let dates = indexes.filter_map(|index| index.date_at(index.count(self.date_ms)));
         dates.min()
     }
@@ -66,7 +70,7 @@ impl Index {
     fn update(
         &mut self,
         prefix: &str,
-        date_of: impl Fn(&str) -> Option<u64>,
+        dates_of: impl Fn(&str) -> Vec<u64>,
         catalog: &Catalog,
         older: &Catalog,
     ) {
@@ -77,14 +81,18 @@ impl Index {
             let Some(name) = key.strip_prefix(prefix) else {
                 continue;
             };
-            let before = older.entries.get(key).and_then(&date_of);
-            let after = (!value.is_empty()).then_some(value).and_then(&date_of);
+            let before = older.entries.get(key).map(&dates_of).unwrap_or_default();
+            let after = if value.is_empty() {
+                Vec::new()
+            } else {
+                dates_of(value)
+            };
             if before == after {
                 continue;
             }
             let key_at = |date: u64| format!("{date:016x}/{name}");
-            changes.extend(before.map(|date| (key_at(date), String::new())));
-            changes.extend(after.map(|date| (key_at(date), "1".to_owned())));
+            changes.extend(before.into_iter().map(|date| (key_at(date), String::new())));
+            changes.extend(after.into_iter().map(|date| (key_at(date), "1".to_owned())));
         }
         self.0.extend(changes);
     }
@@ -105,6 +113,14 @@ impl Index {
     }
 }
 
+fn early_ends(stored: &str) -> Vec<u64> {
+    let Some(overlap) = Overlap::parse(stored) else {
+        return Vec::new();
+    };
+    let ends = overlap.passwords().map(|old| old.until);
+    ends.filter(|end| (1..overlap.end).contains(end)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -116,7 +132,7 @@ mod tests {
             ("profile/ada", ",,30"),
             ("profile/bob", "1,1,\tsite=7"),
             ("profile/eve", ",,10"),
-            ("old-password/bob", "20,HASH"),
+            ("old-password/bob", "20\t20,HASH"),
         ]);
         let mut deadlines = Deadlines::default();
         deadlines.update(&first, &Catalog::default());

@@ -34,7 +34,7 @@ const MAX_FEED_BYTES: usize = 128 << 10;
 
 /// Change that an operator requests. `now_ms` is its date by the system clock, in milliseconds since 1970.
 ///
-/// Until [all nodes can read profiles](crate::CatalogStore::supports_profiles), the store leaves out the dates of users,
+/// Until [all nodes can read profiles](crate::CatalogStore::supports_version_7), the store leaves out the dates of users,
 /// and refuses attributes, expiries and overlaps with [`CommitError::Unavailable`](crate::CommitError::Unavailable).
 pub enum Edit {
     CreateUser {
@@ -46,16 +46,15 @@ pub enum Edit {
     SetPassword {
         name: String,
         hash: String,
-        /// Time for which the password that is in use keeps working. `None` and zero end all earlier passwords.
-        ///
-        /// Call [`record_first_logins`](crate::CatalogStore::record_first_logins) before a change with an overlap.
+        /// Time for which the replaced password and the one that is in use keep working. No earlier password works
+        /// longer. `None` and zero end them all.
         keep_old: Option<Duration>,
         now_ms: u64,
     },
     ChangeUser {
         name: String,
         profile: ProfileChange,
-        /// Whether the old password stops working, if the user has one.
+        /// Whether all earlier passwords stop working.
         ends_overlap: bool,
         now_ms: u64,
     },

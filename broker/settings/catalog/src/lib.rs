@@ -17,6 +17,7 @@
 //!  store  waiter  settings_progress      the version in effect: commits changes, and follows the log
 //!  files                                 the local log
 //!  follow                                decides between the catalog of a node and that of its cluster
+//!  version_6                             what a cluster with nodes of release 0.5.0 can store
 //!  plan                                  the edits that lead to the queues, streams and rules of a file or version
 //!  edit  superusers                      changes that operators request, and their limits
 //!  user_changes  deadlines               rotations of passwords, and the dates at which users and passwords end
@@ -56,6 +57,7 @@ pub mod tenants;
 pub mod tokens;
 mod user_changes;
 mod users;
+mod version_6;
 mod waiter;
 
 pub use catalog::{Catalog, Head, Kind, Kinds, shorten_author};

@@ -3,7 +3,7 @@
 //! | Entry | Value |
 //! |---|---|
 //! | `profile/NAME` | `CREATED,CHANGED,EXPIRES`, where a missing date is empty, and then the [attributes](UserAttributes) |
-//! | `old-password/NAME` | `UNTIL,HASH` of the earlier password, which works until the end of the overlap |
+//! | `old-password/NAME` | End of the overlap, and then a tab and `UNTIL,HASH` for each earlier password |
 //! | `unused-password/NAME` | `1`, from a change of the password with an overlap until the first login with the new one |
 //!
 //! The values are not JSON, because a list of users reads a million of them for one page.
@@ -12,12 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 
 use dunlin_auth::{OldPassword, PasswordVersion, UserAttributes};
-use dunlin_entries::CommitError;
 
-use crate::catalog::{Catalog, OLD_PASSWORD, PROFILE, PROFILE_PREFIXES, UNUSED_PASSWORD, USER};
+use crate::catalog::{Catalog, OLD_PASSWORD, PROFILE, UNUSED_PASSWORD, USER};
 
-/// First cluster version in which the metadata log may have these entries. A node of 0.5.0 would not enforce them.
-pub(crate) const CLUSTER_VERSION: u16 = 7;
 /// Maximum number of attributes of a user.
 pub const MAX_ATTRIBUTES: usize = 16;
 pub const MAX_ATTRIBUTE_NAME_BYTES: usize = 64;
@@ -84,6 +81,14 @@ pub struct ScannedUser<'a> {
     /// See [`Catalog::uses_old_password`].
     pub uses_old_password: bool,
     stored_profile: Option<&'a str>,
+}
+
+/// Earlier passwords of a user.
+#[derive(Clone, Copy)]
+pub(crate) struct Overlap<'a> {
+    /// Date from which none of the passwords works.
+    pub end: u64,
+    passwords: &'a str,
 }
 
 impl<'a> Profile<'a> {
@@ -183,6 +188,32 @@ impl ProfileChange {
     }
 }
 
+impl<'a> Overlap<'a> {
+    pub fn parse(stored: &'a str) -> Option<Self> {
+        let (end, passwords) = stored.split_once('\t')?;
+        let end = end.parse().ok()?;
+        Some(Overlap { end, passwords })
+    }
+
+    pub fn encode(end: u64, passwords: &[OldPassword<'_>]) -> String {
+        let mut stored = end.to_string();
+        for OldPassword { hash, until } in passwords {
+            stored.push_str(&format!("\t{until},{hash}"));
+        }
+        stored
+    }
+
+    /// Returns the passwords, even those that have ended. The first is the last one that the user is known to have used,
+    /// and none ends after it.
+    pub fn passwords(self) -> impl Iterator<Item = OldPassword<'a>> {
+        self.passwords.split('\t').filter_map(|stored| {
+            let (until, hash) = stored.split_once(',')?;
+            let until = until.parse().ok()?;
+            Some(OldPassword { hash, until })
+        })
+    }
+}
+
 impl<'a> ScannedUser<'a> {
     /// Returns the attributes, which is faster than [`profile`](Self::profile).
     pub fn attributes(&self) -> UserAttributes<'a> {
@@ -200,16 +231,16 @@ impl Catalog {
         Profile::read(self.entries.get(&format!("{PROFILE}{name}")))
     }
 
-    /// Returns the earlier password of a user, if its overlap has not ended at this date.
+    /// Returns the earlier password of a user that ends last, if it still works at this date.
     pub fn old_password(&self, name: &str, now_ms: u64) -> Option<OldPassword<'_>> {
-        let stored = self.entries.get(&format!("{OLD_PASSWORD}{name}"))?;
-        parse_old_password(stored).filter(|old| old.until > now_ms)
+        self.working_old_passwords(name, now_ms).first().copied()
     }
 
-    /// Returns the users that have an earlier password, even if its overlap has just ended, sorted by name.
+    /// Returns all earlier passwords with the names of their users, even those that have just ended.
     pub fn old_passwords(&self) -> impl Iterator<Item = (&str, OldPassword<'_>)> {
         let stored = self.within_from(OLD_PASSWORD, "");
-        stored.filter_map(|(name, stored)| Some((name, parse_old_password(stored)?)))
+        let overlaps = stored.filter_map(|(name, stored)| Some((name, Overlap::parse(stored)?)));
+        overlaps.flat_map(|(name, overlap)| overlap.passwords().map(move |old| (name, old)))
     }
 
     /// Returns whether a user has got a password with an overlap, and has not logged in with it yet. This outlasts the
@@ -219,10 +250,10 @@ impl Catalog {
         self.entries.get(&key).is_some()
     }
 
-    /// Returns whether `used` is the earlier password of a user, even if its overlap has just ended.
+    /// Returns whether `used` is an earlier password of a user, even if it has just ended.
     pub fn is_old_password(&self, name: &str, used: PasswordVersion) -> bool {
-        let old = self.old_password(name, 0);
-        old.is_some_and(|old| PasswordVersion::of_hash(old.hash) == used)
+        let mut passwords = self.overlap(name).into_iter().flat_map(Overlap::passwords);
+        passwords.any(|old| PasswordVersion::of_hash(old.hash) == used)
     }
 
     /// Returns the users whose names don't sort before `first`, sorted by name. It neither searches nor allocates for
@@ -241,6 +272,16 @@ impl Catalog {
         })
     }
 
+    pub(crate) fn overlap(&self, name: &str) -> Option<Overlap<'_>> {
+        Overlap::parse(self.entries.get(&format!("{OLD_PASSWORD}{name}"))?)
+    }
+
+    /// Returns the earlier passwords of a user that work at this date, in the order of [`Overlap::passwords`].
+    pub(crate) fn working_old_passwords(&self, name: &str, now_ms: u64) -> Vec<OldPassword<'_>> {
+        let passwords = self.overlap(name).into_iter().flat_map(Overlap::passwords);
+        passwords.filter(|old| old.until > now_ms).collect()
+    }
+
     /// Returns the users of `older` for which a password that works there at this date doesn't work here.
     pub(crate) fn logins_ended_since<'a>(
         &'a self,
@@ -254,35 +295,9 @@ impl Catalog {
         });
         let names = BTreeSet::from_iter(names);
         names.into_iter().filter(move |name| {
-            let mut before = older.working_hashes(name, now_ms).into_iter().flatten();
-            before.any(|hash| !self.working_hashes(name, now_ms).contains(&Some(hash)))
+            let mut before = older.working_hashes(name, now_ms).into_iter();
+            before.any(|hash| !self.working_hashes(name, now_ms).contains(&hash))
         })
-    }
-
-    /// Removes the dates of users that were set since `older`, for a cluster with nodes that can't read them. Returns
-    /// whether there were any.
-    ///
-    /// # Errors
-    /// A user has got attributes, an expiry or an overlap, which must not get lost.
-    pub(crate) fn forget_dates_since(&mut self, older: &Catalog) -> Result<bool, CommitError> {
-        let mut removals = Vec::new();
-        for (key, value) in self.entries.changes_since(&older.entries) {
-            if value.is_empty() || !PROFILE_PREFIXES.iter().any(|it| key.starts_with(it)) {
-                continue;
-            }
-            let profile = Profile::read(Some(value));
-            let has_only_dates = key.starts_with(PROFILE)
-                && profile.expires_at.is_none()
-                && profile.attributes.is_empty();
-            if !has_only_dates {
-                let cause = "attributes, expiry dates and overlapping passwords of users need a newer release: update all nodes first";
-                return Err(CommitError::Unavailable(cause.into()));
-            }
-            removals.push((key.to_owned(), ""));
-        }
-        let has_any = !removals.is_empty();
-        self.entries.extend(removals);
-        Ok(has_any)
     }
 
     /// Returns whether any user has an expiry date.
@@ -292,20 +307,14 @@ impl Catalog {
     }
 
     /// Returns the hashes with which a user can log in at this date.
-    fn working_hashes(&self, name: &str, now_ms: u64) -> [Option<&str>; 2] {
+    fn working_hashes(&self, name: &str, now_ms: u64) -> Vec<&str> {
         let current = self.password_hash(name);
         if current.is_none() || self.profile(name).is_expired(now_ms) {
-            return [None; 2];
+            return Vec::new();
         }
-        let old = self.old_password(name, now_ms);
-        [current, old.map(|old| old.hash)]
+        let old = self.working_old_passwords(name, now_ms).into_iter();
+        old.map(|old| old.hash).chain(current).collect()
     }
-}
-
-pub(crate) fn parse_old_password(stored: &str) -> Option<OldPassword<'_>> {
-    let (until, hash) = stored.split_once(',')?;
-    let until = until.parse().ok()?;
-    Some(OldPassword { hash, until })
 }
 
 /// Splits a stored profile into its dates and its attributes.

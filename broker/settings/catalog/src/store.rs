@@ -26,12 +26,10 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
-use crate::bridge_ids;
 use crate::catalog::{Catalog, Kind, Kinds, RULE};
 use crate::deadlines::Deadlines;
 use crate::follow::{self, Adoption};
 use crate::observed::Observed;
-use crate::profiles;
 use crate::settings_progress::SettingsProgress;
 use crate::waiter::{CatalogWaiter, wait_for_version};
 
@@ -222,23 +220,12 @@ impl CatalogStore {
         self.local.is_some() || self.shared.is_some()
     }
 
-    /// Returns whether all nodes can read the client IDs of bridges. Until then, no change may add one.
-    pub fn supports_bridge_ids(&self) -> bool {
+    /// Returns whether all nodes can read the records of cluster version 7: profiles of users, managed tokens, hashed or
+    /// scoped tokens in the settings, bans by filter, and client IDs of bridges. Until then, no change may add one. The
+    /// store leaves out the dates of users, and refuses attributes, expiries and overlaps.
+    pub fn supports_version_7(&self) -> bool {
         let log = self.shared.as_ref();
-        log.is_none_or(|log| log.has_cluster_version(bridge_ids::CLUSTER_VERSION))
-    }
-
-    /// Returns whether all nodes can read the profiles of users. Until then, a change stores no dates, and is refused if it
-    /// has attributes, an expiry or an overlap.
-    pub fn supports_profiles(&self) -> bool {
-        let log = self.shared.as_ref();
-        log.is_none_or(|log| log.has_cluster_version(profiles::CLUSTER_VERSION))
-    }
-
-    /// Returns whether all nodes can read managed tokens, and hashed or scoped tokens in the settings.
-    pub fn supports_tokens(&self) -> bool {
-        let log = self.shared.as_ref();
-        log.is_none_or(|log| log.has_cluster_version(crate::tokens::CLUSTER_VERSION))
+        log.is_none_or(|log| log.has_cluster_version(7))
     }
 
     /// Checks that the cluster could commit a change now.
@@ -280,7 +267,7 @@ impl CatalogStore {
 
     async fn commit(&self, base: &Catalog, mut next: Catalog) -> Result<(), CommitError> {
         debug_assert!(self.is_writable() && next.version == base.version + 1);
-        if !self.supports_profiles() {
+        if !self.supports_version_7() {
             // A node that isn't ready may not know the cluster version.
             self.check_available()?;
             next.forget_dates_since(base)?;
@@ -453,10 +440,7 @@ impl CatalogStore {
         if !is_unshared && !is_first {
             return Ok(());
         }
-        if !self.supports_bridge_ids() && own.forget_bridge_ids() {
-            self.install(&own, false);
-        }
-        if !self.supports_profiles() && own.forget_dates_since(&Catalog::default())? {
+        if !self.supports_version_7() && own.reduce_to_version_6()? {
             self.install(&own, false);
         }
         if !is_unshared {

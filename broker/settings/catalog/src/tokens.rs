@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Catalog, TOKEN, to_json};
 
-/// First cluster version with these records, and with hashed or scoped tokens in the managed settings.
-pub(crate) const CLUSTER_VERSION: u16 = 7;
-
 /// Maximum number of tokens. Each node reads all of them after each change of the catalog.
 const MAX_TOKENS: usize = 1_000;
 /// Maximum numbers of tokens of one tenant, and of all tenants. The others are reserved for operators.

@@ -1,11 +1,11 @@
-//! Turns changes of users into entries, and decides which password stays valid during an overlap.
+//! Turns changes of users into entries, and decides which passwords stay valid during an overlap.
 
 use std::time::Duration;
 
-use dunlin_auth::{OldPassword, UserAttributes};
+use dunlin_auth::{MAX_OLD_PASSWORDS, OldPassword, UserAttributes};
 
 use crate::catalog::{Catalog, OLD_PASSWORD, PROFILE, UNUSED_PASSWORD};
-use crate::profiles::{AttributeError, Profile, ProfileChange};
+use crate::profiles::{AttributeError, Overlap, Profile, ProfileChange};
 
 /// Change of one user, which need not exist yet.
 #[derive(Clone, Copy)]
@@ -68,8 +68,10 @@ impl<'a> UserChanges<'a> {
         let profile = changed_profile(before, change.profile, changed_at)?;
         self.profiles.push((name, profile));
 
-        if change.ends_overlap {
-            self.old_passwords.push((name, String::new()));
+        if change.ends_overlap
+            && let Some(overlap) = base.overlap(name)
+        {
+            self.old_passwords.push((name, ended(overlap, now_ms)));
         }
         let Some(hash) = change.hash else {
             return Ok(());
@@ -83,8 +85,10 @@ impl<'a> UserChanges<'a> {
         };
         let keep_ms = u64::try_from(keep_old.as_millis()).unwrap_or(u64::MAX);
         let until = now_ms.saturating_add(keep_ms);
-        if let Some(kept) = hash_to_keep(base, name, current, hash, now_ms) {
-            self.old_passwords.push((name, format!("{until},{kept}")));
+        let kept = passwords_to_keep(base, name, current, hash, now_ms, until);
+        if !kept.is_empty() {
+            self.old_passwords
+                .push((name, Overlap::encode(until, &kept)));
         }
         if hash != current {
             self.unused_passwords.push((name, "1".into()));
@@ -128,20 +132,46 @@ fn changed_profile(
     Ok(changed.encode())
 }
 
-/// Returns the hash that stays valid when `new` replaces `current` with an overlap.
-fn hash_to_keep<'a>(
+/// Returns the stored form of an overlap that ends now. The hashes stay, so that late devices don't count as guessing.
+fn ended(overlap: Overlap<'_>, now_ms: u64) -> String {
+    // With the current date, the passwords would still work on a node whose clock is behind.
+    let passwords = overlap
+        .passwords()
+        .map(|old| OldPassword { until: 0, ..old });
+    Overlap::encode(overlap.end.min(now_ms), &Vec::from_iter(passwords))
+}
+
+/// Returns the passwords that stay valid when `new` replaces `current` with an overlap that lasts `until` a date.
+///
+/// Nobody knows which password a device has: the response to a rotation may be lost, the device may have stored a password
+/// without using it, or its login may not be recorded yet. So all passwords that work are kept, as far as there is room.
+fn passwords_to_keep<'a>(
     base: &'a Catalog,
     name: &str,
     current: &'a str,
     new: &str,
     now_ms: u64,
-) -> Option<&'a str> {
-    let old = base.old_password(name, now_ms);
-    let old = old.map(|OldPassword { hash, .. }| hash);
-    if new == current {
-        return old;
+    until: u64,
+) -> Vec<OldPassword<'a>> {
+    let mut kept = base.working_old_passwords(name, now_ms);
+    kept.retain(|old| old.hash != new);
+    for old in &mut kept {
+        old.until = old.until.min(until);
     }
-    // If the response to a rotation was lost, nobody knows the current password, and the device still has the old one.
-    let in_use = old.filter(|old| *old != new && base.uses_old_password(name));
-    Some(in_use.unwrap_or(current))
+    if new != current {
+        // The password of the last known login stays in front, where it is never dropped.
+        let position = usize::from(!kept.is_empty() && base.uses_old_password(name));
+        kept.insert(
+            position,
+            OldPassword {
+                hash: current,
+                until,
+            },
+        );
+    }
+    if let Some(in_use) = kept.first_mut() {
+        in_use.until = until;
+    }
+    kept.truncate(MAX_OLD_PASSWORDS);
+    kept
 }

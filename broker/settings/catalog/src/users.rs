@@ -135,8 +135,8 @@ impl UserList for UsersAt {
         self.catalog.profile(name).is_expired(self.date_ms)
     }
 
-    fn old_password_of(&self, name: &str) -> Option<OldPassword<'_>> {
-        self.catalog.old_password(name, 0)
+    fn old_password_of(&self, name: &str, index: usize) -> Option<OldPassword<'_>> {
+        self.catalog.overlap(name)?.passwords().nth(index)
     }
 
     fn has_unused_password(&self, name: &str) -> bool {

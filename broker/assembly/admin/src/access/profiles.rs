@@ -7,7 +7,6 @@ use dunlin_api::access::User;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::profiles::{Expiry, ProfileChange};
 
-use crate::context::Admin;
 use crate::oidc::provider::system_time_ms;
 
 /// Returns a managed user as the API shows it.
@@ -63,11 +62,4 @@ pub fn patch(
 pub fn overlap(keep_old_seconds: Option<u32>) -> Option<Duration> {
     let seconds = keep_old_seconds.filter(|seconds| *seconds > 0)?;
     Some(Duration::from_secs(seconds.into()))
-}
-
-/// Prepares a change of passwords. An overlap keeps the password that is in use, so the catalog must know which that is.
-pub async fn prepare_overlap(admin: &Admin, overlap: Option<Duration>) {
-    if overlap.is_some() {
-        admin.catalog.record_first_logins().await;
-    }
 }

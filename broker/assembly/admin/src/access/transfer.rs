@@ -63,7 +63,6 @@ pub async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> 
     let base = change::catalog_to_change(call, scope.reason_users_cannot_be_created()).await?;
     let import = validate(call, &scope, records).await?;
     let limits = UserLimits::of(call, &base, import.users.len()).await;
-    profiles::prepare_overlap(&call.admin, import.keep_old).await;
     let edit = import.edit(call.flag(REPLACE.name) == Some(true));
     let check = |base: &Catalog| {
         token_checks::check_users(call, base, import.users.keys())?;
@@ -106,7 +105,7 @@ pub async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
         Some(what)
     } else if let Err(error) = import.edit(true).apply(&base) {
         Some(error.to_string())
-    } else if import.needs_profiles() && !store.supports_profiles() {
+    } else if import.needs_profiles() && !store.supports_version_7() {
         Some(
             "attributes, expiries and old passwords need a newer release: update all nodes first"
                 .into(),

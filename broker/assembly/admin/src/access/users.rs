@@ -233,7 +233,6 @@ pub async fn set_password(call: &Call, request: NewPassword) -> Answer<PasswordC
     let name = name_of_user_to_change(call, &scope).await?;
     let keep_old = profiles::overlap(request.keep_old_seconds);
     let (hash, password) = new_hash(&call.caller, request).await?;
-    profiles::prepare_overlap(&call.admin, keep_old).await;
     let now_ms = system_time_ms();
     let edit = Edit::SetPassword {
         name: name.clone(),

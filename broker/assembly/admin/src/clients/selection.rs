@@ -228,7 +228,7 @@ pub async fn ask_other_stores(call: &Call, request: NodeRequest) -> NodeReplies 
 
 fn check_all_nodes_updated(call: &Call) -> Answer<()> {
     // The node that has received the request has checked it, and may know the cluster's version earlier.
-    if call.caller.is_node || call.admin.catalog.supports_profiles() {
+    if call.caller.is_node || call.admin.catalog.supports_version_7() {
         return Ok(());
     }
     let what = "nodes of release 0.5.0 cannot apply this filter: update all nodes first";

@@ -40,7 +40,7 @@ pub(super) async fn hash_stored(admin: &Admin) -> bool {
         let mut next = base.next();
         next.hash_admin_tokens().then_some(next).ok_or(())
     };
-    store.supports_tokens() && !matches!(store.change(None, prepare).await, Ok((_, Err(_))))
+    store.supports_version_7() && !matches!(store.change(None, prepare).await, Ok((_, Err(_))))
 }
 
 /// Returns the settings `next` in the form in which they replace `stored`.
@@ -52,7 +52,7 @@ pub(super) fn to_store(
     stored: &ManagedSettings,
     mut next: ManagedSettings,
 ) -> Answer<ManagedSettings> {
-    if call.admin.catalog.supports_tokens() {
+    if call.admin.catalog.supports_version_7() {
         next = next.with_hashed_tokens().map_err(refusal)?;
     } else if next.has_newer_tokens() {
         return Err(needs_update());

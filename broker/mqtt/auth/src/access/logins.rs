@@ -3,7 +3,7 @@
 use dunlin_topic::tenant;
 
 use super::{AccessPolicy, AllowAnonymous};
-use crate::password::{ManagedUsers, Passwords};
+use crate::password::{MAX_OLD_PASSWORDS, ManagedUsers, Passwords};
 use crate::{Login, LoginStatus, PasswordFile, PasswordVersion, UserAttributes, UserGeneration};
 
 impl AccessPolicy {
@@ -46,11 +46,13 @@ impl AccessPolicy {
         current.is_some_and(|current| current != used) && !self.is_old_password(user, used)
     }
 
-    /// Returns whether `used` is the earlier password of a managed user, and still works.
-    pub fn is_old_password(&self, user: &str, used: PasswordVersion) -> bool {
+    /// Returns whether `used` is an earlier password of a managed user, and still works.
+    fn is_old_password(&self, user: &str, used: PasswordVersion) -> bool {
+        let Some(managed) = self.managed_users() else {
+            return false;
+        };
         let in_file = self.file_users();
-        let managed = self.managed_users();
-        managed.is_some_and(|users| users.old_password_version(user) == Some(used))
+        (0..MAX_OLD_PASSWORDS).any(|index| managed.old_password_version(user, index) == Some(used))
             && !in_file.is_some_and(|users| users.contains_user(user))
     }
 

@@ -4,7 +4,7 @@ use std::{borrow::Cow, net::IpAddr, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 
-use super::users::{Age, Candidate};
+use super::users::{Age, Candidate, MAX_OLD_PASSWORDS};
 use super::{HashError, HashingPool, PasswordFile, Passwords, cache::VerifiedCache};
 use crate::{
     Authenticator, AuthenticatorOutcome, BoxFuture, ConnectRequest, Denial, Grant, network_of,
@@ -87,7 +87,8 @@ impl<P: Passwords> PasswordAuthenticator<P> {
             return refused;
         };
         let network = request.peer.address.map(|from| network_of(from.ip()));
-        for age in [Age::Current, Age::Old] {
+        let old_ages = (0..MAX_OLD_PASSWORDS).map(Age::Old);
+        for age in std::iter::once(Age::Current).chain(old_ages) {
             let admitted = match self.verify(username, password, age, network).await {
                 Ok(true) => self.file.admit(username, age),
                 Ok(false) => continue,
@@ -169,7 +170,7 @@ impl<P: Passwords> Authenticator for PasswordAuthenticator<P> {
 fn candidate_of<'a>(users: &'a impl Passwords, user: &str, age: Age) -> Option<Candidate<'a>> {
     match age {
         Age::Current => Some(users.candidate(user)),
-        Age::Old => users.old_candidate(user),
+        Age::Old(index) => users.old_candidate(user, index),
     }
 }
 

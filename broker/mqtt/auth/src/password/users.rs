@@ -10,6 +10,9 @@ use super::first_logins::FirstLogins;
 use super::hash::{HashError, PasswordHash};
 use crate::{Denial, Login, LoginStatus, PasswordVersion, UserAttributes, UserGeneration};
 
+/// Maximum number of earlier passwords of a managed user. A wrong password is verified against each of them.
+pub const MAX_OLD_PASSWORDS: usize = 3;
+
 /// Users with password hashes.
 pub trait Passwords: Send + Sync + 'static {
     /// Returns the login that a user gets with the right password, or `None` if there is no such user.
@@ -23,9 +26,9 @@ pub trait Passwords: Send + Sync + 'static {
     /// their hashes have several formats.
     fn candidate(&self, user: &str) -> Candidate<'_>;
 
-    /// Like [`candidate`](Self::candidate), for the earlier password of a user. An unknown name has one if the user whose
+    /// Like [`candidate`](Self::candidate), for an earlier password of a user. An unknown name has one if the user whose
     /// hash it borrows has one.
-    fn old_candidate(&self, _user: &str) -> Option<Candidate<'_>> {
+    fn old_candidate(&self, _user: &str, _index: usize) -> Option<Candidate<'_>> {
         None
     }
 
@@ -41,11 +44,12 @@ pub trait Passwords: Send + Sync + 'static {
     fn has_users(&self) -> bool;
 }
 
-/// One of the two passwords that a user has during a rotation.
+/// One of the passwords that a user has during a rotation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Age {
     Current,
-    Old,
+    /// Has an index below [`MAX_OLD_PASSWORDS`].
+    Old(usize),
 }
 
 /// Earlier password of a managed user.
@@ -90,8 +94,8 @@ pub trait UserList: Send + Sync {
     /// Returns whether a user has expired.
     fn is_expired(&self, name: &str) -> bool;
 
-    /// Returns the earlier password of a user, which may have ended.
-    fn old_password_of(&self, name: &str) -> Option<OldPassword<'_>>;
+    /// Returns one of the earlier passwords of a user, which may have ended.
+    fn old_password_of(&self, name: &str, index: usize) -> Option<OldPassword<'_>>;
 
     /// Returns whether the first login of a user with its current password has to be reported.
     fn has_unused_password(&self, name: &str) -> bool;
@@ -120,9 +124,9 @@ impl ManagedUsers {
         }
     }
 
-    /// Returns the version of the earlier password of a user, if it still works.
-    pub fn old_password_version(&self, user: &str) -> Option<PasswordVersion> {
-        let old = self.list.old_password_of(user)?;
+    /// Returns the version of an earlier password of a user, if it still works.
+    pub fn old_password_version(&self, user: &str, index: usize) -> Option<PasswordVersion> {
+        let old = self.list.old_password_of(user, index)?;
         (old.until > self.list.date_ms()).then(|| PasswordVersion::of_hash(old.hash))
     }
 
@@ -156,16 +160,16 @@ impl Passwords for ManagedUsers {
         parse_candidate(self.list.hash_of(owner), is_own)
     }
 
-    fn old_candidate(&self, user: &str) -> Option<Candidate<'_>> {
+    fn old_candidate(&self, user: &str, index: usize) -> Option<Candidate<'_>> {
         let (owner, is_own) = self.owner_of_hashes(user);
-        let old = self.list.old_password_of(owner)?;
+        let old = self.list.old_password_of(owner, index)?;
         Some(parse_candidate(Some(old.hash), is_own))
     }
 
     fn admit(&self, user: &str, age: Age) -> Result<Option<PasswordVersion>, Denial> {
         let used = match age {
             Age::Current => self.password_version(user),
-            Age::Old => self.old_password_version(user),
+            Age::Old(index) => self.old_password_version(user, index),
         };
         let used = used.ok_or(Denial::EndedPassword)?;
         if self.list.is_expired(user) {
@@ -219,9 +223,9 @@ impl UserList for Vec<(String, String, u64)> {
         false
     }
 
-    /// Returns the hash of a second row with the name.
-    fn old_password_of(&self, name: &str) -> Option<OldPassword<'_>> {
-        let (_, hash, _) = self.iter().filter(|user| user.0 == name).nth(1)?;
+    /// Returns the hash of a further row with the name.
+    fn old_password_of(&self, name: &str, index: usize) -> Option<OldPassword<'_>> {
+        let (_, hash, _) = self.iter().filter(|user| user.0 == name).nth(1 + index)?;
         Some(OldPassword { hash, until: 1 })
     }
 
@@ -251,7 +255,7 @@ mod tests {
         };
         for (name, exists) in [("ada", true), ("nobody", false)] {
             assert!(users.candidate(name).hash.is_slow());
-            let candidate = users.old_candidate(name).unwrap();
+            let candidate = users.old_candidate(name, 0).unwrap();
             assert!(!candidate.hash.is_slow());
             assert_eq!(candidate.verify(old.password.as_bytes()), Ok(exists));
         }

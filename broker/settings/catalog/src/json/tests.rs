@@ -68,9 +68,9 @@ fn profiles_have_the_bytes_of_cluster_version_7() {
     let dates = r#","profiles":{"profile/ada":"1,2,"}"#;
     expect(&file(1, dates, ""), &[("profile/ada", "1,2,")]);
 
-    let all = r#","profiles":{"old-password/ada":"9,OLD","profile/ada":",2,5\tsite=7","unused-password/ada":"1"}"#;
+    let all = r#","profiles":{"old-password/ada":"9\t9,OLD","profile/ada":",2,5\tsite=7","unused-password/ada":"1"}"#;
     let entries = [
-        ("old-password/ada", "9,OLD"),
+        ("old-password/ada", "9\t9,OLD"),
         ("profile/ada", ",2,5\tsite=7"),
         ("unused-password/ada", "1"),
     ];

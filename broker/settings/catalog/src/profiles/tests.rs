@@ -71,7 +71,7 @@ fn edits_write_the_bytes_of_cluster_version_7() {
     let entries = catalog.entries.iter();
     let expected = [
         ("generation/ada", "1"),
-        ("old-password/ada", "103,A"),
+        ("old-password/ada", "103\t103,A"),
         ("profile/ada", "1,3,900\tmodel=\tsite=a=7"),
         ("unused-password/ada", "1"),
         ("user/ada", "B"),
@@ -123,17 +123,24 @@ fn attributes_are_bounded_together_with_the_stored_ones() {
 }
 
 #[test]
-fn a_second_rotation_keeps_the_password_that_is_in_use() {
+fn a_further_rotation_keeps_the_passwords_that_work() {
     let first = rotate(&with_ada(), "B", 100, 10);
-    assert_eq!(old(&rotate(&first, "C", 100, 20)), Some("120,A"));
-    assert_eq!(old(&rotate(&first, "B", 100, 20)), Some("120,A"));
-    assert_eq!(old(&rotate(&first, "A", 100, 20)), Some("120,B"));
+    let second = rotate(&first, "C", 100, 20);
+    assert_eq!(old(&second), Some("120\t120,A\t120,B"));
+    assert_eq!(old(&rotate(&first, "B", 100, 20)), Some("120\t120,A"));
+    assert_eq!(old(&rotate(&first, "A", 100, 20)), Some("120\t120,B"));
     // An ended password never returns.
-    assert_eq!(old(&rotate(&first, "C", 100, 110)), Some("210,B"));
+    assert_eq!(old(&rotate(&first, "C", 100, 110)), Some("210\t210,B"));
+
+    let third = rotate(&second, "D", 100, 30);
+    assert_eq!(old(&third), Some("130\t130,A\t130,C\t120,B"));
+    let fourth = rotate(&third, "E", 100, 40);
+    assert_eq!(old(&fourth), Some("140\t140,A\t140,D\t130,C"));
 
     let mut used = first.clone();
     used.entries.set("unused-password/ada", "");
-    assert_eq!(old(&rotate(&used, "C", 100, 20)), Some("120,B"));
+    assert_eq!(old(&rotate(&used, "C", 100, 20)), Some("120\t120,B\t110,A"));
+    assert_eq!(old(&rotate(&used, "C", 5, 20)), Some("25\t25,B\t25,A"));
 
     let abrupt = rotate(&first, "C", 0, 20);
     assert!(old(&abrupt).is_none() && !abrupt.uses_old_password("ada"));
@@ -152,7 +159,9 @@ fn only_a_lost_password_ends_logins() {
     assert!(!ends(&change(&base, expiry(21)).unwrap(), &base));
     assert!(ends(&change(&base, expiry(20)).unwrap(), &base));
     assert!(ends(&rotate(&base, "B", 0, 10), &base));
-    assert!(ends(&rotate(&first, "C", 100, 10), &first));
+    assert!(!ends(&rotate(&first, "C", 100, 10), &first));
+    let full = rotate(&rotate(&first, "C", 100, 10), "D", 100, 10);
+    assert!(ends(&rotate(&full, "E", 100, 10), &full));
 
     let end = Edit::ChangeUser {
         name: "ada".into(),
@@ -162,6 +171,8 @@ fn only_a_lost_password_ends_logins() {
     };
     let ended = end.apply(&first).unwrap();
     assert!(ends(&ended, &first) && ended.uses_old_password("ada"));
+    assert_eq!(old(&ended), Some("20\t0,A"));
+    assert_eq!(old(&rotate(&ended, "C", 100, 10)), Some("110\t110,B"));
 }
 
 #[test]
@@ -173,11 +184,11 @@ fn a_repeated_import_changes_nothing() {
     assert!(is_refused(import(&base, "A", "8", false)));
 
     let rotated = import(&base, "B", "8", true).unwrap();
-    assert_eq!(old(&rotated), Some("105,A"));
+    assert_eq!(old(&rotated), Some("105\t105,A"));
     let repeated = import(&rotated, "B", "8", false).unwrap();
     assert_eq!(repeated.entries, rotated.entries);
     let moved = import(&rotated, "B", "9", true).unwrap();
-    assert_eq!(old(&moved), Some("105,A"));
+    assert_eq!(old(&moved), Some("105\t105,A"));
     assert_eq!(moved.profile("ada").attributes.get("site"), Some("9"));
 }
 

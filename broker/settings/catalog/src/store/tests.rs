@@ -240,6 +240,47 @@ async fn both_passwords_work_until_the_overlap_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn each_earlier_password_works_until_its_own_end() {
+    let test = async {
+        let node = Node::start(7).await;
+        let second = node.rotate().await.unwrap();
+        let grant = node.log_in(&second).await.unwrap();
+        node.pass(OVERLAP / 2).await;
+        node.rotate().await.unwrap();
+        let first = node.log_in(&node.first_password).await.unwrap();
+        assert!(node.keeps(&grant) && node.reviewed.take().is_empty());
+
+        node.pass(OVERLAP / 2).await;
+        assert_eq!(node.reviewed.take(), ["ada"]);
+        assert!(!node.keeps(&first) && node.keeps(&grant));
+        node.log_in(&second).await.unwrap();
+    };
+    LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_password_that_was_ended_early_is_no_guess_whatever_the_clock_shows() {
+    let test = async {
+        let node = Node::start(7).await;
+        let grant = node.log_in(&node.first_password).await.unwrap();
+        node.rotate().await.unwrap();
+        let end = Edit::ChangeUser {
+            name: "ada".into(),
+            profile: ProfileChange::default(),
+            ends_overlap: true,
+            // The clock of the node that got the request is ahead.
+            now_ms: START_MS + 1_000,
+        };
+        node.apply(end).await.unwrap();
+        assert_eq!(node.reviewed.take(), ["ada"]);
+        assert!(!node.keeps(&grant));
+        let refused = node.log_in(&node.first_password).await;
+        assert_eq!(refused.err(), Some(Denial::EndedPassword));
+    };
+    LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_first_login_is_recorded_without_a_conflict_or_a_review() {
     let test = async {
         let node = Node::start(7).await;
@@ -272,6 +313,7 @@ async fn a_late_record_of_a_login_does_not_count_for_a_newer_password() {
         node.log_in(&password).await.unwrap();
         node.rotate().await.unwrap();
         node.log_in(&node.first_password).await.unwrap();
+        node.log_in(&password).await.unwrap();
         node.store.record_first_logins().await;
         assert!(node.store.current().uses_old_password("ada"));
     };
@@ -340,7 +382,7 @@ async fn the_hash_of_an_ended_password_is_removed() {
         sleep(2 * REMOVAL_DELAY).await;
 
         let catalog = node.store.current();
-        assert!(catalog.old_password("ada", 0).is_none());
+        assert!(catalog.overlap("ada").is_none());
         assert!(catalog.uses_old_password("ada") && catalog.has_access_of_version(version));
         assert!(node.reviewed.take().is_empty());
         assert!(node.store.deadlines.borrow().is_empty());

@@ -17,6 +17,9 @@ use crate::catalog::{Catalog, OLD_PASSWORD, UNUSED_PASSWORD};
 
 /// Interval at which the system clock is read while any user has a deadline, to notice that it was set.
 pub(super) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Pause after deadlines have taken effect. Each time replaces the policies of all listeners, and a fleet can have a
+/// deadline in every millisecond.
+const DEADLINE_PAUSE: Duration = Duration::from_millis(100);
 /// Time after the end of an overlap for which the old hash is kept. A device that has missed the rotation then doesn't
 /// count as guessing passwords.
 pub(super) const OLD_HASH_RETENTION_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -31,30 +34,6 @@ const MAX_BATCH_USERS: usize = 25_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl CatalogStore {
-    /// Records which users have logged in with their new passwords on this node, without the usual delay of up to two
-    /// seconds. A further rotation then keeps that password. A failure is retried in the background.
-    pub async fn record_first_logins(&self) {
-        let first_logins = self.first_logins();
-        let logins = first_logins.pending(MAX_BATCH_USERS);
-        if logins.is_empty() || !self.is_writable() {
-            return;
-        }
-        let outcome = self.remove_entries(UNUSED_PASSWORD, |base| {
-            let is_current = |(name, used): &&(String, PasswordVersion)| {
-                base.uses_old_password(name)
-                    && base.password_hash(name).map(PasswordVersion::of_hash) == Some(*used)
-            };
-            let current = logins.iter().filter(is_current);
-            current.map(|(name, _)| name.clone()).collect()
-        });
-        match outcome.await {
-            Ok(()) => first_logins.remove(&logins),
-            Err(error) => {
-                tracing::debug!(%error, "cannot record logins with new passwords, retrying");
-            }
-        }
-    }
-
     pub(super) fn start_upkeep(self: &Rc<Self>) {
         spawn_local(self.clone().keep_applying_deadlines());
         if self.is_writable() {
@@ -68,6 +47,7 @@ impl CatalogStore {
             let is_due = self.deadlines.borrow().crossed(now_ms).next().is_some();
             if is_due {
                 self.install(&self.current(), false);
+                sleep(DEADLINE_PAUSE).await;
             }
             let may_remove = self.is_writable() && !self.is_failover;
             if may_remove && !self.outdated_hashes(1).is_empty() && !self.is_removing.replace(true)
@@ -103,6 +83,26 @@ impl CatalogStore {
             self.wait_for_large_change().await;
             self.record_first_logins().await;
             sleep(BATCH_PAUSE).await;
+        }
+    }
+
+    /// Records which users have logged in with their new passwords on this node. After a failure, they stay pending.
+    pub(super) async fn record_first_logins(&self) {
+        let first_logins = self.first_logins();
+        let logins = first_logins.pending(MAX_BATCH_USERS);
+        let outcome = self.remove_entries(UNUSED_PASSWORD, |base| {
+            let is_current = |(name, used): &&(String, PasswordVersion)| {
+                base.uses_old_password(name)
+                    && base.password_hash(name).map(PasswordVersion::of_hash) == Some(*used)
+            };
+            let current = logins.iter().filter(is_current);
+            current.map(|(name, _)| name.clone()).collect()
+        });
+        match outcome.await {
+            Ok(()) => first_logins.remove(&logins),
+            Err(error) => {
+                tracing::debug!(%error, "cannot record logins with new passwords, retrying");
+            }
         }
     }
 
