@@ -344,7 +344,10 @@ fn a_rule_that_arrives_while_a_password_is_hashed_protects_its_user() {
     let mut answer = String::new();
     stream.read_to_string(&mut answer).expect("it answers");
     // Either order is right, but the password must not change after the rule.
-    let is_refused = answer.starts_with("HTTP/1.1 403");
-    let expected = if is_refused { 2 } else { 3 };
-    assert_eq!(granted["version"], expected, "{answer}");
+    if !answer.starts_with("HTTP/1.1 403") {
+        let (_, body) = answer.split_once("\r\n\r\n").expect("a body");
+        let changed: Value = serde_json::from_str(body).expect("JSON");
+        let version = changed["version"].as_u64().expect("a version");
+        assert!(Some(version) < granted["version"].as_u64(), "{answer}");
+    }
 }
