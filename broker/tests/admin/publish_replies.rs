@@ -208,7 +208,9 @@ fn a_burst_of_requests_waits_without_blocking_others() {
 
 #[test]
 fn requests_and_replies_stay_within_the_memory_limit() {
-    let daemon = Daemon::with("limits.memory = '96 MiB'\n");
+    // The limit includes the program, of which the kernel can map over 60 MiB in a debug build. Even without it, replies
+    // get only 100 MiB, and 40 of them need more.
+    let daemon = Daemon::with("limits.memory = '160 MiB'\n");
     let mut pump = daemon.client("pump");
     pump.subscribe("cmd", Qos::AtMostOnce);
     let authorization = daemon.authorization();
@@ -234,6 +236,8 @@ fn requests_and_replies_stay_within_the_memory_limit() {
 
     let padded = |topic| command(topic, None).to_string() + &" ".repeat(1 << 20);
     let probe = || daemon.http("POST", "/api/v1/publish", &padded("unused"));
+    // The replies count until the next measurement of the memory, and must not be the cause of the refusal.
+    Wait::seconds(30).until("room after the replies", || probe().0 == 200);
     let mut callers = Vec::new();
     let refusal = Wait::seconds(60).some("a refusal", || {
         callers.push(send(&daemon, &authorization, &padded("cmd")));
