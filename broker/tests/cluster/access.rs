@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use dunlin_codec::{Connect, Qos, ReasonCode, Version};
-use dunlin_testkit::managed::succeed;
+use dunlin_testkit::managed::{get, succeed};
 use dunlin_testkit::{Client, Daemon, Wait};
 use serde_json::json;
 use tempfile::NamedTempFile;
@@ -103,6 +103,7 @@ fn a_shared_message_reaches_the_node_whose_member_may_read_it() {
 
 #[test]
 fn the_api_reports_denied_subscribers_of_all_nodes_as_dropped() {
+    // All nodes have the same name, that of the host.
     let (nodes, _acl) = cluster("pattern read cmd/%u\n");
     let subscribe = |at: usize, user: &str, filter: &str| {
         let mut client = connect(&nodes[at], user);
@@ -147,4 +148,12 @@ fn the_api_reports_denied_subscribers_of_all_nodes_as_dropped() {
             |answer| answer["dropped"] == 3 && answer["reply"]["payload"] == "done",
         );
     });
+
+    // An explanation asks each node too.
+    let _third = subscribe(2, "third", "cmd/+");
+    let _writer = connect(&nodes[0], "writer");
+    Wait::seconds(30).every_ms(100).matching(
+        || get(&nodes[0], "explain?client=writer&topic=cmd/online").to_string(),
+        |text| text.contains("offline") && text.contains("third"),
+    );
 }

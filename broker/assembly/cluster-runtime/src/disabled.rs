@@ -331,6 +331,8 @@ pub struct Member {
     pub is_failover_instance: bool,
     /// Name of the failed node, if this is a failover instance that the local node runs.
     pub runs_here_for: Option<String>,
+    /// Session store that the member owns; `None` while another member owns its store.
+    pub owned_store_id: Option<u16>,
 }
 
 impl Member {

@@ -115,10 +115,9 @@ pub async fn on_other_nodes(call: &Call, plan: &RoutingPlan, topic: &str) -> Vec
     let nodes = plan.nodes.iter();
     let reachable = nodes.filter(|node| node.state != NodeDeliveryState::Dropped);
     let requests = reachable.map(|node| async move {
-        let name = node_name(&call.admin, node.store_id);
-        let reply = timeout(NODE_TIMEOUT, request.send_to(&call.admin.cluster, &name)).await;
-        let found: Recipients = reply.ok()?.ok()?.parse()?;
-        let node = Some(name);
+        let reply = request.send_to_store(&call.admin.cluster, node.store_id);
+        let found: Recipients = timeout(NODE_TIMEOUT, reply).await.ok()??.parse()?;
+        let node = Some(node_name(&call.admin, node.store_id));
         Some(Recipients { node, ..found })
     });
     let mut nodes: Vec<_> = join_all(requests).await.into_iter().flatten().collect();

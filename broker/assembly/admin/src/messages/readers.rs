@@ -223,18 +223,10 @@ fn take_batch(admin: &Admin, store_id: u16) -> Vec<Waiting> {
 
 /// Sends questions to the process that serves a session store. A node of release 0.5.0 answers with an error.
 async fn ask(admin: &Admin, store_id: u16, questions: Vec<Question>) -> Option<Vec<Count>> {
-    let name = admin.router.cluster()?.node_name(store_id)?;
-    let mut members = admin.cluster.other_members().await;
-    let node = members.iter().position(|member| member.name == name)?;
-    let instance = members
-        .iter()
-        .position(|other| members[node].is_served_by(other));
-    let member = members.swap_remove(instance.unwrap_or(node));
     let body = json!(Questions { questions });
     let request = NodeRequest::from_this_node(COUNT_READERS.request().untyped_body(body));
-    let mut outcomes = request.fetch_from_each(&admin.cluster, vec![member]).await;
-    let (_, reply) = outcomes.pop()?;
-    let answer: Counts = reply.ok()?.parse()?;
+    let reply = request.send_to_store(&admin.cluster, store_id).await?;
+    let answer: Counts = reply.parse()?;
     Some(answer.counts)
 }
 

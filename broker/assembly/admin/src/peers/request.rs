@@ -108,6 +108,13 @@ impl NodeRequest {
         reply.map_err(|error| unreachable(node, &*error))
     }
 
+    /// Sends the request to the node or failover instance that serves a session store. Returns `None` if none replies.
+    pub async fn send_to_store(&self, cluster: &Cluster, store_id: u16) -> Option<NodeReply> {
+        let mut members = cluster.other_members().await.into_iter();
+        let member = members.find(|member| member.owned_store_id == Some(store_id))?;
+        self.fetch(cluster, &member).await.ok()
+    }
+
     /// Sends the request to one node and returns its response, which may be an event stream.
     ///
     /// # Errors

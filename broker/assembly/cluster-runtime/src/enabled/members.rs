@@ -10,6 +10,8 @@ pub struct Member {
     pub is_failover_instance: bool,
     /// Name of the failed node, if this is a failover instance that the local node runs.
     pub runs_here_for: Option<String>,
+    /// Session store that the member owns; `None` while another member owns its store.
+    pub owned_store_id: Option<u16>,
     pub(super) id: NodeId,
     /// Displayed name, if this is a failover instance.
     label: Option<String>,
@@ -40,6 +42,7 @@ pub async fn other_members(node: &Node) -> Vec<Member> {
         name: member.name.clone(),
         is_failover_instance: view.state.failover_parent(member.id).is_some(),
         runs_here_for: runs_here_for(&view.state, member.id, node.id()),
+        owned_store_id: owned_store_id(&view.state, member.id),
         id: member.id,
         label: label(&view.state, member.id),
         failover_instance: ready_failover_instance(&view.state, member.id),
@@ -55,6 +58,11 @@ fn runs_here_for(state: &ClusterState, instance: NodeId, parent: NodeId) -> Opti
     }
     let failed = state.preferred_owner(store);
     Some(failed.map_or_else(|| store.to_string(), |failed| failed.node.name.clone()))
+}
+
+fn owned_store_id(state: &ClusterState, node: NodeId) -> Option<u16> {
+    let store = state.member(node).ok()?.store;
+    (state.store(store)?.owner == node).then_some(store.get())
 }
 
 fn label(state: &ClusterState, instance: NodeId) -> Option<String> {
