@@ -2,24 +2,76 @@
 
 use std::process::Command;
 
-use dunlin_codec::Qos;
-use dunlin_testkit::{Daemon, Program, installed, scaled};
+use dunlin_codec::{Connect, Property, Qos, Version};
+use dunlin_testkit::managed::rule;
+use dunlin_testkit::{Daemon, Program, installed, properties, scaled, script};
+use serde_json::{Value, json};
+
+/// No request can revoke this token, because it is in the configuration file.
+const ADMIN: &str = "admin.address = \"127.0.0.1:0\"\nadmin.token = \"0123456789abcdef\"\n";
+const AUTHORIZATION: &str = "Authorization: Bearer 0123456789abcdef";
 
 #[test]
 fn responses_match_the_openapi_document() {
-    let token = "admin.address = \"127.0.0.1:0\"\nadmin.token = \"0123456789abcdef\"\n";
-    let daemon = Daemon::with(&format!("store = \"memory\"\n{token}"));
+    // Without a disk, random requests can't change the settings.
+    let daemon = Daemon::with(&format!("store = \"memory\"\n{ADMIN}"));
     let mut client = daemon.client("client");
     client.subscribe("a/+", Qos::AtLeastOnce);
     client.subscribe("$share/group/b", Qos::AtLeastOnce);
     client.publish_retained("a/1", b"x", Qos::AtLeastOnce);
+    // Excludes event streams, because their responses never end.
+    run_schemathesis(&daemon, "schema_hooks", ["--exclude-tag", "stream"]);
+}
+
+#[test]
+fn changes_of_users_tokens_and_bans_match_the_openapi_document() {
+    let daemon = Daemon::with(&format!("presence.properties = [\"fw\"]\n{ADMIN}"));
+    let post = |path: &str, body: Value| {
+        let path = format!("/api/v1/{path}");
+        let headers = format!("{AUTHORIZATION}\r\nContent-Type: application/json\r\n");
+        let (status, _, text) = daemon.http_with("POST", &path, &headers, &body.to_string());
+        assert_eq!(status, 200, "{path}: {text}");
+        serde_json::from_str::<Value>(&text).expect("JSON")
+    };
+    // Create the objects that `schema_examples.py` names.
+    let [pump, _, _] = ["pump", "valve", "lamp"].map(|name| {
+        let user = json!({ "name": name, "generate": true, "attributes": { "site": "north" } });
+        post("users", user)
+    });
+    for topic in ["kept", "deleted"] {
+        post("acl?confirm=true", rule("pump", "read", topic));
+    }
+    post("tokens", json!({ "name": "revoked", "role": "users" }));
+    post("bans/matching?property=fw=4.*&confirm=true", json!({}));
+    let firmware = properties(&[Property::UserProperty("fw", "1.0")]);
+    let _client = daemon.client_with(&Connect {
+        version: Version::Mqtt5,
+        client_id: "pump",
+        clean_start: true,
+        username: Some("pump"),
+        password: pump["password"].as_str().map(str::as_bytes),
+        properties: firmware.as_properties(),
+        ..Connect::default()
+    });
+    // The examples get no values from earlier responses, and the other test sends the wrong methods.
+    daemon.write(
+        "schemathesis.toml",
+        "phases.examples.extra-data-sources.responses = false\nphases.coverage.unexpected-methods = []\n",
+    );
+    run_schemathesis(&daemon, "schema_examples", ["--include-tag", "example"]);
+}
+
+/// Tests the operations that `filter` selects. `hooks` names a Python module among the scripts.
+fn run_schemathesis(daemon: &Daemon, hooks: &str, filter: [&str; 2]) {
     let mut command = Command::new(installed("schemathesis/bin/schemathesis"));
     command
+        .env("SCHEMATHESIS_HOOKS", hooks)
+        .env("PYTHONPATH", script(""))
+        .env("PYTHONDONTWRITEBYTECODE", "1")
         .arg("run")
         .arg(format!("http://{}/api/v1/openapi.json", daemon.admin()))
-        .args(["--header", "Authorization: Bearer 0123456789abcdef"])
-        // Excludes event streams, because their responses never end.
-        .args(["--exclude-tag", "stream"])
+        .args(["--header", AUTHORIZATION])
+        .args(filter)
         .args([
             "--phases",
             "examples,coverage,fuzzing",
