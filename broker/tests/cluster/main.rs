@@ -5,6 +5,7 @@ mod alerts;
 mod api;
 mod audit;
 mod back_pressure;
+mod backend;
 mod backlogs;
 mod backup;
 mod bans;
