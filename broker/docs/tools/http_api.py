@@ -182,7 +182,7 @@ def reference(openapi: str) -> Reference:
     rows = [(f"[{title}](#{anchor(title)})", ", ".join(links.values())) for title, links in overview.items()]
     lines += table(["Subject", f"Paths below `{PREFIX}`"], rows)
     lines += ["## Common parameters", "", "Each request lists those that it accepts.", "", *table(["Parameter", "Type", "Meaning"], common)]
-    codes = [(f"`{code['const']}`", str(code["x-status"]), description(code)) for code in schemas.named["ErrorCode"]["oneOf"]]
+    codes = [(f"`{code['const']}`", str(code["x-status"]), description(code)) for code in schemas.named["ErrorCode"]["x-codes"]]
     lines += ["## Error codes", "", description(schemas.named["ErrorCode"]), "", *table(["Code", "Status", "Meaning"], codes)]
     # A joint chapter follows the last chapter that uses it.
     order = [*overview, SHARED]

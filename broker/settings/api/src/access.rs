@@ -409,11 +409,11 @@ pub(crate) fn date(_: &mut SchemaGenerator) -> Schema {
 }
 
 fn password(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "string", "minLength": 1, "maxLength": 1024, "writeOnly": true })
+    json_schema!({ "type": ["string", "null"], "minLength": 1, "maxLength": 1024, "writeOnly": true })
 }
 
 fn password_hash(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "string", "maxLength": 512, "writeOnly": true })
+    json_schema!({ "type": ["string", "null"], "maxLength": 512, "writeOnly": true })
 }
 
 #[cfg(test)]

@@ -61,13 +61,18 @@ pub fn document(routes: &[Route]) -> Value {
         let path = format!("/api/v1/{}", route.contract.path);
         paths[path][route.contract.method.to_lowercase()] = operation(route, &mut schemas);
     }
+    let mut named = schemas.take_definitions(true);
+    // Later releases may add codes, and openapi-python-client can only read the first of several constants.
+    if let Some(code) = named.get_mut("ErrorCode") {
+        *code = json!({ "type": "string", "description": code["description"], "x-codes": code["oneOf"] });
+    }
     json!({
         "openapi": "3.1.0",
         "info": { "title": "Dunlin", "version": version::NUMBER },
         "tags": Vec::from_iter(TAGS.iter().map(|(name, levels)| json!({ "name": name, "x-levels": levels }))),
         "paths": paths,
         "components": {
-            "schemas": schemas.take_definitions(true),
+            "schemas": named,
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
         "security": [{ "token": [] }],
@@ -237,7 +242,7 @@ mod tests {
         let document = openapi();
         let schemas = &document["components"]["schemas"];
         assert_eq!(schemas["Error"]["required"], json!(["error", "code"]));
-        let first = &schemas["ErrorCode"]["oneOf"][0];
+        let first = &schemas["ErrorCode"]["x-codes"][0];
         assert_eq!(first["const"], "invalid_request");
         assert_eq!(first["x-status"], 400);
         assert!(first["description"].is_string());
