@@ -37,8 +37,8 @@ impl<'a> UserAttributes<'a> {
 
     /// Returns the value of an attribute.
     pub fn get(self, name: &str) -> Option<&'a str> {
-        let found = self.iter().find(|(other, _)| *other == name);
-        found.map(|(_, value)| value)
+        let mut pairs = self.0.split('\t');
+        pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
     }
 
     /// Returns a copy of the values by name.

@@ -338,7 +338,7 @@ impl FilterScan<'_> {
 }
 
 /// Returns whether a text contains `part`, which is in lower case and not empty.
-fn contains_ignoring_case(text: &str, part: &str) -> bool {
+pub fn contains_ignoring_case(text: &str, part: &str) -> bool {
     // Comparing at each position allocates nothing, but would be slow for long texts.
     if text.len() <= 256 && text.is_ascii() {
         let mut windows = text.as_bytes().windows(part.len());

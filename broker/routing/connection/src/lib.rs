@@ -79,7 +79,7 @@ pub use client::publish_check::{PermittedPublish, RefusedPublish, check_publish}
 pub use client::publish_refusal::PublishRefusal;
 pub use client_filter::{
     AddressFilter, ClientFilter, FilterScan, FilteredClient, InvalidFilter, LabelCondition,
-    MAX_LABEL_CONDITIONS, Pattern, PatternTooLong,
+    MAX_LABEL_CONDITIONS, Pattern, PatternTooLong, contains_ignoring_case,
 };
 pub use connect::{NewConnection, serve};
 pub use control_topic::{CONTROL_TOPIC_REFUSAL, is_control_topic};

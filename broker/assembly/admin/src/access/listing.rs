@@ -7,7 +7,7 @@ use dunlin_api::parameter::AFTER;
 use dunlin_auth::AccessPolicy;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::profiles::ScannedUser;
-use dunlin_connection::LabelCondition;
+use dunlin_connection::{LabelCondition, contains_ignoring_case};
 use dunlin_os::blocking::in_background;
 
 use crate::call::Call;
@@ -87,7 +87,7 @@ impl Listing {
 
     /// Returns whether a text contains the search text.
     pub fn matches(&self, text: &str) -> bool {
-        self.search.is_empty() || text.to_lowercase().contains(&self.search)
+        self.search.is_empty() || contains_ignoring_case(text, &self.search)
     }
 
     /// Returns the entries on the requested page. Each entry has a unique key, which orders the list and serves as

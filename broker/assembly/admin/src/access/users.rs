@@ -43,23 +43,27 @@ fn list(listing: &Listing) -> Users {
     let (cursor, known_count) = split_count(&listing.after, catalog);
     // First logins don't count as changes of the users.
     let known_count = known_count.filter(|_| listing.uses_old_password.is_none());
-    let managed_count = if listing.is_filtered() {
-        known_count.unwrap_or_else(|| catalog.scan_users("").filter(is_listed).count())
-    } else {
-        catalog.user_count()
-    };
-    let total = managed_count + configured.len();
-
     // The cursor is `NAME :FILE`, with an empty file for a managed user.
     let after = match cursor.rsplit_once(" :") {
         Some((name, file)) => (name, Some(Some(file).filter(|file| !file.is_empty()))),
         None => (cursor, None),
     };
-    let managed = catalog.scan_users(after.0).filter(is_listed);
+    let mut later = catalog.scan_users(after.0).filter(is_listed).fuse();
     // The first one may be the cursor, and the last one shows whether there is another page.
-    let managed = managed
-        .take(listing.limit + 2)
-        .map(|user| (user.name, None));
+    let managed = Vec::from_iter(later.by_ref().take(listing.limit + 2));
+    let managed_count = if listing.is_filtered() {
+        known_count.unwrap_or_else(|| {
+            let earlier = catalog
+                .scan_users("")
+                .take_while(|user| user.name < after.0);
+            earlier.filter(is_listed).count() + managed.len() + later.count()
+        })
+    } else {
+        catalog.user_count()
+    };
+    let total = managed_count + configured.len();
+
+    let managed = managed.into_iter().map(|user| (user.name, None));
     let mut found = Vec::from_iter(
         managed
             .chain(configured)

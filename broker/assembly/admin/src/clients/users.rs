@@ -8,6 +8,7 @@ use std::sync::Arc;
 use dunlin_auth::{AccessPolicy, Login, PasswordVersion};
 use dunlin_catalog::Catalog;
 use dunlin_connection::{FilteredClient, LabelCondition};
+use dunlin_os::blocking::in_background;
 use dunlin_router::{ClientView, Session};
 use dunlin_topic::tenant;
 use foldhash::quality::RandomState;
@@ -33,7 +34,6 @@ pub struct Users {
 
 /// Set of 64-bit hashes, which is searched much faster than the catalog. With a million users and sessions, one in ten
 /// million scans has a false match, so actions check their clients again without it.
-#[derive(Default)]
 struct Fingerprints {
     hasher: RandomState,
     hashes: HashSet<u64, foldhash::fast::RandomState>,
@@ -132,16 +132,17 @@ impl Users {
 impl Fingerprints {
     /// Collects the values that are `Some`. Yields to other tasks in between.
     async fn collect(values: impl Iterator<Item = Option<impl Hash>>) -> Self {
-        let mut set = Fingerprints::default();
+        let hasher = RandomState::default();
+        let mut found = Vec::new();
         for (count, value) in (1..).zip(values) {
-            if let Some(value) = value {
-                set.hashes.insert(set.hasher.hash_one(value));
-            }
+            found.extend(value.map(|value| hasher.hash_one(value)));
             if count % USERS_PER_STEP == 0 {
                 yield_now().await;
             }
         }
-        set
+        // In a loop of their own, the insertions wait for memory in parallel, and the table never grows.
+        let hashes = in_background(move || HashSet::from_iter(found)).await;
+        Fingerprints { hasher, hashes }
     }
 
     fn contains(&self, value: impl Hash) -> bool {
