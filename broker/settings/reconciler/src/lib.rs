@@ -6,7 +6,7 @@
 //!  readiness                         checks that a returning node could start, before it takes its sessions back
 //!  uploads                           distributes plugins and other uploaded files
 //!  tenant_data                       deletes the sessions and messages of a tenant
-//!  drain                             disconnects clients gradually
+//!  drain  pacing                     disconnect clients over a given time · as fast as the workers can
 //!  partitions  message_limits        refuse a change of partitions · a message of the API or a plugin
 //!  client_gate                       holds new clients back until the node has the current catalog
 //!  policies                          passes users and rules to the listeners
@@ -18,6 +18,7 @@
 mod client_gate;
 pub mod drain;
 pub mod message_limits;
+pub mod pacing;
 pub mod partitions;
 mod policies;
 mod readiness;

@@ -3,8 +3,8 @@
 use dunlin_api::clients::{CONFIRM, DISCONNECT_MATCHING, Disconnected};
 use dunlin_api::merge::Merge;
 use dunlin_codec::ReasonCode;
+use dunlin_reconciler::pacing::Pace;
 use futures_util::future::join_all;
-use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use super::details::{DETAILS_TIMEOUT, DISCONNECTED_BY_OPERATOR};
@@ -14,7 +14,7 @@ use crate::context::Admin;
 use crate::http::reply::{self, Answer};
 use crate::peers::request::NodeRequest;
 
-/// Number of clients that are disconnected before yielding to other tasks. Their sessions are deleted concurrently.
+/// Number of clients that are disconnected without a pause. Their sessions are deleted concurrently.
 const CLIENTS_PER_STEP: usize = 128;
 
 pub async fn disconnect_matching(call: &Call) -> Answer<Disconnected> {
@@ -51,6 +51,7 @@ async fn disconnect_here(
     scan.await;
     let mut total = Disconnected::default();
     let mut last_acks = None;
+    let mut pace = Pace::start();
     for step in found.chunks(CLIENTS_PER_STEP) {
         // A client may have connected again since the scan, for example with another firmware.
         let sessions = selection.still_selected(admin, step);
@@ -58,6 +59,7 @@ async fn disconnect_here(
         for session in &sessions {
             let reason = ReasonCode::AdministrativeAction;
             total.disconnected += usize::from(session.disconnect(reason, DISCONNECTED_BY_OPERATOR));
+            pace.note(session);
         }
         if deletes_sessions {
             let evictions = sessions
@@ -73,7 +75,7 @@ async fn disconnect_here(
                 }
             }
         }
-        yield_now().await;
+        pace.pause_if_needed().await;
     }
     if let Some(acks) = last_acks {
         // Waits until other nodes have the wills. Nodes that are unreachable for longer receive them later.
