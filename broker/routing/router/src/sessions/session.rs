@@ -203,7 +203,7 @@ impl Session {
     }
 
     /// Returns whether a client is connected to the session, or is about to follow it from another node.
-    pub(crate) fn has_client(&self) -> bool {
+    pub fn has_client(&self) -> bool {
         self.inbox.lock().is_connected
     }
 

@@ -3,25 +3,19 @@
 use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use dunlin_auth::{AccessPolicy, network_of};
 use dunlin_codec::ReasonCode;
 use dunlin_connection::{BanSubject, BanTarget, is_reserved_client_id};
-use dunlin_reconciler::sessions;
+use dunlin_reconciler::pacing::for_each_connected_first;
 use dunlin_router::{Session, is_feed_client_id, revoke};
-use dunlin_time::WallTime;
 use dunlin_topic::tenant;
-use tokio::task::yield_now;
 
 use crate::context::{Admin, MqttEndpoint};
 
 const MESSAGE: &str = "banned by the operator";
-/// Time after which the check of sessions against filters yields to other tasks.
-const STEP: Duration = Duration::from_millis(2);
-
-/// Access policies, by the name of their listener.
-type Policies = [(String, Arc<AccessPolicy>)];
+/// Maximum number of new filters that are tried one by one. For more, the index of all filters is faster.
+const MAX_TRIED_FILTERS: usize = 4;
 
 /// Disconnects the clients whose bans were set on other nodes, or apply since their users have changed. Never returns.
 pub async fn follow_other_nodes(admin: Rc<Admin>) {
@@ -40,84 +34,71 @@ pub async fn follow_other_nodes(admin: Rc<Admin>) {
     }
 }
 
-/// Disconnects all clients that one of the targets matches, and discards their wills.
+/// Disconnects all clients that one of the targets matches, and discards their wills. A client that gets its session
+/// later checks the bans itself.
 pub async fn disconnect(admin: &Admin, targets: &HashSet<BanTarget>) {
     let router = &admin.router;
-    let visit = |session: Arc<Session>| {
-        if targets_of(admin, &session)
-            .iter()
-            .any(|target| targets.contains(target))
-        {
-            revoke(router, &session, ReasonCode::AdministrativeAction, MESSAGE);
-        }
+    let is_named = |session: &Session| {
+        let own = targets_of(admin, session);
+        own.iter().any(|target| targets.contains(target))
     };
-    let mut needs_scan = false;
-    let mut tenants_of_filters = HashSet::new();
+    let mut has_users_or_addresses = false;
+    let mut filters = Vec::new();
     for target in targets {
         match target {
             BanTarget::Client(id) | BanTarget::Device(id, _) => {
-                if let Some(session) = router.session(id).filter(|_| !is_feed_client_id(id)) {
-                    visit(session);
+                if let Some(session) = router.session(id).filter(|_| !is_feed_client_id(id))
+                    && is_named(&session)
+                {
+                    revoke(router, &session, ReasonCode::AdministrativeAction, MESSAGE);
                 }
             }
-            BanTarget::User(_) | BanTarget::Address(_) => needs_scan = true,
-            BanTarget::Filter(filter) => {
-                tenants_of_filters.insert(filter.tenant());
-            }
+            BanTarget::User(_) | BanTarget::Address(_) => has_users_or_addresses = true,
+            BanTarget::Filter(filter) => filters.push(filter),
         }
     }
-    if needs_scan {
-        // A session that isn't loaded yet has neither a connection nor a will.
-        sessions::for_each_loaded(router, visit).await;
+    if !has_users_or_addresses && filters.is_empty() {
+        return;
     }
-    if !tenants_of_filters.is_empty() {
-        disconnect_by_filters(admin, &tenants_of_filters).await;
-    }
+    // `None` stands for all clients.
+    let tenants: HashSet<_> = filters.iter().map(|filter| filter.tenant()).collect();
+    let may_match = |subject: &BanSubject<'_>, access: &AccessPolicy| {
+        filters.len() > MAX_TRIED_FILTERS || filters.iter().any(|it| it.matches(subject, access))
+    };
+    let is_filtered = |session: &Session| {
+        let is_concerned =
+            tenants.contains(&None) || tenants.contains(&tenant::of(&session.client_id));
+        is_concerned && reason_by_filter(admin, session, may_match).is_some()
+    };
+    // A session that isn't loaded yet has neither a connection nor a will.
+    let has_access = |session: &Session| session.has_client() || session.has_will();
+    for_each_connected_first(router, has_access, |session| {
+        if (has_users_or_addresses && is_named(session)) || is_filtered(session) {
+            revoke(router, session, ReasonCode::AdministrativeAction, MESSAGE);
+        }
+    })
+    .await;
 }
 
 /// Returns the reason why the current or last client of a session is banned, or `None` if it isn't.
 pub fn reason_for_session(admin: &Admin, session: &Session) -> Option<String> {
     let bans = admin.admissions.bans();
     let now = admin.router.now().wall;
-    let policies = admin.listeners.borrow().policies();
     let mut targets = targets_of(admin, session).into_iter();
     let reason = targets.find_map(|target| bans.active_ban_reason(|| target, now));
-    reason.or_else(|| reason_by_filter(admin, &policies, session, now))
+    reason.or_else(|| reason_by_filter(admin, session, |_, _| true))
 }
 
-/// Disconnects the clients of `tenants` that any filter bans. `None` stands for all clients. The check is that of a
-/// login, so one pass serves any number of new bans. A client that gets its session after this pass checks them itself.
-async fn disconnect_by_filters(admin: &Admin, tenants: &HashSet<Option<&str>>) {
-    let router = &admin.router;
-    let is_for_all = tenants.contains(&None);
-    let mut policies = admin.listeners.borrow().policies();
-    let mut now = router.now().wall;
-    let mut step_start = Instant::now();
-    let shards = (0..).map_while(|shard| router.sessions_in_shard(shard));
-    for session in shards.flatten() {
-        let is_concerned = is_for_all || tenants.contains(&tenant::of(&session.client_id));
-        if is_concerned && reason_by_filter(admin, &policies, &session, now).is_some() {
-            revoke(router, &session, ReasonCode::AdministrativeAction, MESSAGE);
-        }
-        // The time per session depends on the filters, which tenants choose.
-        if step_start.elapsed() >= STEP {
-            yield_now().await;
-            policies = admin.listeners.borrow().policies();
-            now = router.now().wall;
-            step_start = Instant::now();
-        }
-    }
-}
-
+/// Checks the client of a session against all filters, as a login does, unless `may_match` rules it out first.
 fn reason_by_filter(
     admin: &Admin,
-    policies: &Policies,
     session: &Session,
-    now: WallTime,
+    may_match: impl FnOnce(&BanSubject<'_>, &AccessPolicy) -> bool,
 ) -> Option<String> {
     if is_reserved_client_id(&session.client_id) {
         return None;
     }
+    let policies = admin.listeners.borrow().policies();
     let client = session.client_info();
     let listener = client.listener.as_deref().unwrap_or_default();
     let (_, access) = match policies.iter().find(|(name, _)| name == listener) {
@@ -127,10 +108,11 @@ fn reason_by_filter(
         None => policies.first()?,
     };
     let subject = BanSubject::of_session(&session.client_id, &client);
-    admin
-        .admissions
-        .bans()
-        .reason_by_filter(&subject, access, now)
+    if !may_match(&subject, access) {
+        return None;
+    }
+    let bans = admin.admissions.bans();
+    bans.reason_by_filter(&subject, access, admin.router.now().wall)
 }
 
 /// Returns all targets that match the client of a session, apart from filters.

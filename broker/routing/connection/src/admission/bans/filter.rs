@@ -3,11 +3,11 @@
 use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
 
-use dunlin_auth::Login;
+use dunlin_auth::{AccessPolicy, Login};
 use dunlin_router::{ClientInfo, Labels};
 use dunlin_topic::tenant;
 
-use crate::client_filter::{ClientFilter, InvalidFilter};
+use crate::client_filter::{ClientFilter, FilteredClient, InvalidFilter, LabelCondition};
 
 /// Maximum length of the text of a [`BanFilter`], which must fit into the URL that lifts the ban.
 const MAX_TEXT_BYTES: usize = 2_048;
@@ -98,6 +98,29 @@ impl BanFilter {
     pub fn conditions(&self) -> &ClientFilter {
         &self.conditions
     }
+
+    /// Returns whether the filter applies to a client. `access` is the policy of its listener. Searches the managed users
+    /// only if the result depends on their attributes.
+    pub fn matches(&self, subject: &BanSubject<'_>, access: &AccessPolicy) -> bool {
+        if self.tenant.is_some() && self.tenant() != subject.tenant {
+            return false;
+        }
+        let tenancy = access.tenancy();
+        let user = subject
+            .user
+            .map(|user| tenancy.full_name(subject.tenant, user));
+        let user_meets = |condition: &LabelCondition| {
+            let attributes = access.user_attributes(subject.login, subject.user);
+            condition.matches(attributes.get(&condition.name))
+        };
+        self.conditions.matches(&FilteredClient {
+            client_id: subject.client_id,
+            user: user.as_deref(),
+            address: subject.address,
+            labels: subject.labels,
+            user_meets: &user_meets,
+        })
+    }
 }
 
 impl PartialEq for BanFilter {
@@ -136,6 +159,28 @@ mod tests {
         assert_eq!(filter.as_str(), "tenant=acme&user=ada&property=fw=1.*");
         assert_eq!(filter.tenant(), Some("acme"));
         assert_eq!(BanFilter::parse(filter.as_str()), Ok(filter));
+    }
+
+    #[test]
+    fn a_filter_matches_the_full_user_name_within_its_tenant() {
+        let subject = BanSubject {
+            tenant: Some("acme"),
+            client_id: &tenant::client_id("acme", "pump"),
+            user: Some("ada"),
+            login: Login::ExternalPassword,
+            address: None,
+            labels: &Labels::new([("site", "north")], [("fw", "1.2.3")]),
+        };
+        let access = AccessPolicy::allow_all();
+        for (text, is_match) in [
+            ("user=ada@acme&property=fw=1.*", true),
+            ("tenant=acme&attribute=site", true),
+            ("tenant=zenith&attribute=site", false),
+            ("attribute=stolen", false),
+        ] {
+            let filter = BanFilter::parse(text).unwrap();
+            assert_eq!(filter.matches(&subject, &access), is_match, "{text}");
+        }
     }
 
     #[test]
