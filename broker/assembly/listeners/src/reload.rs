@@ -143,7 +143,7 @@ impl Listeners {
                 listeners: Some(contexts),
                 policies: self.connection_policies(),
                 revocation_lists: self.connection_revocation_lists(),
-                only_users: None,
+                ..SessionTerms::default()
             });
         }
         self.hide_retained_of_unauthorized_publishers();

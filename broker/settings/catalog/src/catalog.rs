@@ -83,16 +83,16 @@ pub enum Kind {
 }
 
 /// Maximum number of users with ended logins that [`Kinds`] lists. A larger change counts as one of all users.
-const MAX_ENDED_LOGINS: usize = 10_000;
+const MAX_ENDED_LOGINS: usize = 250_000;
 
 /// Kinds of the records in which two catalogs differ.
 #[derive(Clone, Debug, Default)]
 pub struct Kinds {
     kinds: BTreeSet<Kind>,
-    /// Whether both catalogs require logins, the newer one has each user of the older one, with its generation, and
-    /// `ended_logins` is complete.
-    keeps_users: bool,
-    /// Up to [`MAX_ENDED_LOGINS`] users that have expired or lost a password. Only the store fills it.
+    /// Whether both catalogs require logins, the newer one has users, and `ended_logins` is complete.
+    lists_users: bool,
+    creates_users: bool,
+    /// Up to [`MAX_ENDED_LOGINS`] users that were deleted, have expired or have lost a password. Only the store fills it.
     ended_logins: BTreeSet<String>,
 }
 
@@ -151,17 +151,23 @@ impl Kinds {
         !self.has_access() && self.kinds.iter().any(|kind| kind.keeps_access())
     }
 
-    /// Returns whether further users, or the passwords and profiles of existing ones, are the only change of access. The
-    /// first user doesn't count, because it ends the access of unverified clients.
-    pub fn only_adds_users(&self) -> bool {
-        let is_harmless =
-            |kind: &Kind| *kind == Kind::Head || kind.is_of_user() || kind.keeps_access();
-        let has_users = self.has_access() || !self.ended_logins.is_empty();
-        self.keeps_users && has_users && self.kinds.iter().all(is_harmless)
+    /// Returns whether users and rules are the only change of access, and no managed user has lost its login apart from
+    /// the [listed](Self::ended_logins) ones. The first user doesn't count, because it ends the access of unverified clients.
+    pub fn lists_ended_logins(&self) -> bool {
+        let is_covered = |kind: &Kind| {
+            matches!(kind, Kind::Head | Kind::Rule) || kind.is_of_user() || kind.keeps_access()
+        };
+        let has_changes = self.has_access() || !self.ended_logins.is_empty();
+        self.lists_users && has_changes && self.kinds.iter().all(is_covered)
     }
 
-    /// Returns the users that have expired or lost a password. Complete if the change
-    /// [only adds users](Self::only_adds_users).
+    /// Returns whether the newer catalog has a user name that the older one lacks.
+    pub fn creates_users(&self) -> bool {
+        self.creates_users
+    }
+
+    /// Returns the users that were deleted, have expired or have lost a password. Complete if the change
+    /// [lists them](Self::lists_ended_logins).
     pub fn ended_logins(&self) -> &BTreeSet<String> {
         &self.ended_logins
     }
@@ -175,7 +181,7 @@ impl Kinds {
     pub(crate) fn add_ended_logins<'a>(&mut self, users: impl Iterator<Item = &'a str>) {
         for user in users {
             if self.ended_logins.len() == MAX_ENDED_LOGINS {
-                self.keeps_users = false;
+                self.lists_users = false;
                 return;
             }
             self.ended_logins.insert(user.to_owned());
@@ -184,7 +190,7 @@ impl Kinds {
 
     /// Returns whether records of users differ, and the change doesn't count as one of all users.
     pub(crate) fn changes_some_users(&self) -> bool {
-        self.keeps_users && self.kinds.iter().any(|kind| kind.is_of_user())
+        self.lists_users && self.kinds.iter().any(|kind| kind.is_of_user())
     }
 }
 
@@ -228,26 +234,26 @@ impl Catalog {
     pub fn kinds_changed_since(&self, older: &Catalog) -> Kinds {
         let mut kinds = BTreeSet::new();
         let requires_logins = self.head().requires_logins;
-        let mut keeps_users = requires_logins;
+        let mut lists_users = requires_logins && self.user_count() > 0;
         if requires_logins != older.head().requires_logins {
             kinds.insert(Kind::User);
-            keeps_users = false;
+            lists_users = false;
         }
-        let existed = |name: &str| older.entries.get(&format!("{USER}{name}")).is_some();
+        let mut creates_users = false;
         for (key, value) in self.entries.changes_since(&older.entries) {
             kinds.insert(Kind::of(key));
             // Only operators set the end of an overlap.
             if key.starts_with(OLD_PASSWORD) && !value.is_empty() {
                 kinds.insert(Kind::Profile);
             }
-            let is_deleted = key.starts_with(USER) && value.is_empty();
-            if keeps_users && (is_deleted || key.strip_prefix(GENERATION).is_some_and(existed)) {
-                keeps_users = false;
+            if !creates_users && key.starts_with(USER) && !value.is_empty() {
+                creates_users = older.entries.get(key).is_none();
             }
         }
         Kinds {
             kinds,
-            keeps_users,
+            lists_users,
+            creates_users,
             ended_logins: BTreeSet::new(),
         }
     }

@@ -360,6 +360,7 @@ impl CatalogStore {
         changed.add_ended_logins(deadlines.crossed(now_ms));
         deadlines.advance(now_ms);
         if changed.changes_some_users() {
+            changed.add_ended_logins(catalog.users_deleted_since(before));
             changed.add_ended_logins(catalog.logins_ended_since(before, now_ms));
         }
         if changed.contains(Kind::Profile) || changed.contains(Kind::Rotation) {

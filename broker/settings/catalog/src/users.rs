@@ -78,6 +78,18 @@ impl Catalog {
         changes.filter_map(|(key, _)| key.strip_prefix(USER))
     }
 
+    /// Returns the users of `older` that were deleted since, even if their names exist again. Names can repeat.
+    pub(crate) fn users_deleted_since<'a>(
+        &'a self,
+        older: &'a Catalog,
+    ) -> impl Iterator<Item = &'a str> {
+        let changes = self.entries.changes_since(&older.entries);
+        changes.filter_map(move |(key, value)| match key.strip_prefix(GENERATION) {
+            Some(name) => older.has_user(name).then_some(name),
+            None => key.strip_prefix(USER).filter(|_| value.is_empty()),
+        })
+    }
+
     /// Sets the password hashes of users, and creates those that don't exist.
     pub(crate) fn set_users(&mut self, users: &[(&str, &str)]) {
         let generation = self.version.to_string();
@@ -153,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_further_users_and_passwords_count_as_additions() {
+    fn only_changes_of_users_and_rules_list_the_ended_logins() {
         let with_user = |base: &Catalog, name: &str, hash: &str| {
             let mut next = base.next();
             next.set_users(&[(name, hash)]);
@@ -161,22 +173,30 @@ mod tests {
         };
         let empty = Catalog::default();
         let base = with_user(&empty, "ada", "HASH");
-        assert!(!base.kinds_changed_since(&empty).only_adds_users());
+        assert!(!base.kinds_changed_since(&empty).lists_ended_logins());
 
-        let only_adds = |next: &Catalog| next.kinds_changed_since(&base).only_adds_users();
-        assert!(only_adds(&with_user(&base, "bob", "HASH")));
-        assert!(only_adds(&with_user(&base, "ada", "OTHER")));
-        let both = with_user(&with_user(&base, "bob", "HASH"), "ada", "OTHER");
+        let lists = |next: &Catalog| next.kinds_changed_since(&base).lists_ended_logins();
+        let creates = |next: &Catalog| next.kinds_changed_since(&base).creates_users();
+        let added = with_user(&base, "bob", "HASH");
+        assert!(lists(&added) && creates(&added));
+        let rotated = with_user(&base, "ada", "OTHER");
+        assert!(lists(&rotated) && !creates(&rotated));
+        let both = with_user(&added, "ada", "OTHER");
         assert_eq!(Vec::from_iter(both.logins_ended_since(&base, 0)), ["ada"]);
+        assert_eq!(both.users_deleted_since(&base).count(), 0);
         for key in ["rule/1", "tenant/acme", "tenant-user/bob", "later/kind"] {
-            let mut next = with_user(&base, "bob", "HASH");
+            let mut next = added.next();
             next.entries.set(key, "x");
-            assert!(!only_adds(&next), "{key}");
+            assert_eq!(lists(&next), key == "rule/1", "{key}");
         }
 
-        let mut deleted = with_user(&base, "bob", "HASH");
+        let mut deleted = added.next();
         deleted.remove_users(&BTreeSet::from(["ada".to_owned()]));
-        assert!(!only_adds(&deleted));
-        assert!(!only_adds(&with_user(&deleted, "ada", "HASH")));
+        let recreated = with_user(&deleted, "ada", "HASH");
+        for next in [&deleted, &recreated] {
+            assert!(lists(next));
+            let names = BTreeSet::from_iter(next.users_deleted_since(&base));
+            assert_eq!(names, BTreeSet::from(["ada"]));
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Applies changed users and access rules to existing sessions, in steps that don't delay the main thread.
 //!
-//! A pass visits every session once. If users or rules change during a pass, the rest of that pass applies the new ones. One
-//! more pass then covers the sessions that were visited earlier, however many changes have arrived meanwhile.
+//! A pass visits each session that a change may affect, connected clients first. If users or rules change during a pass, the
+//! rest of that pass applies the new ones. One more pass then covers all changes that have arrived meanwhile.
 //!
 //! Passes leave out the stored sessions that aren't loaded yet. Each of these gets all changes so far when it is loaded.
 //! A separate search loads those of deleted users, which would otherwise keep counting towards limits and quotas.
@@ -24,8 +24,8 @@ use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
+use crate::pacing::for_each_connected_first;
 use crate::session_terms::SessionTerms;
-use crate::sessions;
 
 /// Maximum number of sessions to which changed users and access rules are applied in a single call, which then takes
 /// about a millisecond. With more sessions, a background task applies them in steps.
@@ -42,6 +42,8 @@ struct SessionReviewState {
     /// Changed users and access rules, which the background task is applying to one session after the other. `None`
     /// while that task doesn't run.
     terms: RefCell<Option<SessionTerms>>,
+    /// Changes that have arrived during the current pass, for the next one.
+    next_terms: RefCell<Option<SessionTerms>>,
     /// Users and access rules for sessions that are loaded later. The router drops them after the last session.
     load_terms: RefCell<Weak<SessionTerms>>,
     /// Number of changes that no finished search for unloaded sessions has covered. Its task runs while this isn't 0.
@@ -70,6 +72,7 @@ impl SessionReview {
         SessionReview(Rc::new(SessionReviewState {
             router,
             terms: RefCell::default(),
+            next_terms: RefCell::default(),
             load_terms: RefCell::default(),
             unsearched_changes: Cell::new(0),
             progress: watch::Sender::default(),
@@ -92,7 +95,13 @@ impl SessionReview {
         }
         let mut pending = shared.terms.borrow_mut();
         match &mut *pending {
-            Some(pending) => pending.replace_with_newer(terms),
+            Some(pending) => {
+                pending.replace_with_newer(terms.clone());
+                match &mut *shared.next_terms.borrow_mut() {
+                    Some(next) => next.replace_with_newer(terms),
+                    next @ None => *next = Some(terms),
+                }
+            }
             None if terms.is_empty() => return,
             None if shared.router.total_sessions() <= MAX_IMMEDIATE_SESSIONS => {
                 let mut sessions = shared.router.list_sessions(usize::MAX);
@@ -113,30 +122,33 @@ impl SessionReview {
     }
 
     /// Applies the `terms` that result from a change of the catalog to the sessions that it may affect.
-    pub fn apply_change(&self, terms: SessionTerms, changed: &Kinds) {
+    pub fn apply_change(&self, mut terms: SessionTerms, changed: &Kinds) {
         let mut policies = terms.policies.iter();
         let has_plugin = policies.any(|(_, policy)| policy.may_lose_logins_to_new_users());
-        let may_displace = changed.contains(Kind::User)
+        let may_displace = changed.creates_users()
             && (has_plugin || self.0.has_unknown_logins.load(Ordering::Relaxed));
-        if changed.only_adds_users() && !may_displace {
+        if changed.lists_ended_logins() && !may_displace {
+            terms.has_new_rules = changed.contains(Kind::Rule);
             self.apply_to_users(terms, changed.ended_logins());
         } else {
             self.apply_to_all_sessions(terms);
         }
     }
 
-    /// Applies `terms` that only affect the sessions of `users`. Visits no session if there are none.
+    /// Applies `terms` that only end the logins of `users`. Visits no session if there are neither users nor new rules.
     fn apply_to_users(&self, mut terms: SessionTerms, users: &BTreeSet<String>) {
-        terms.only_users = Some(users.clone());
-        if !users.is_empty() {
+        terms.only_users = Some(users.iter().cloned().collect());
+        if !users.is_empty() || terms.has_new_rules {
             self.apply_to_all_sessions(terms);
             return;
         }
         self.0.update_has_logins(&terms);
         self.0.apply_to_unloaded_sessions(&terms);
-        if let Some(pending) = &mut *self.0.terms.borrow_mut() {
-            // With its older users, a running pass would take the new ones for deleted.
-            pending.replace_with_newer(terms);
+        // With its older users, a pass would take the new ones for deleted.
+        for pass in [&self.0.terms, &self.0.next_terms] {
+            if let Some(pending) = &mut *pass.borrow_mut() {
+                pending.replace_with_newer(terms.clone());
+            }
         }
     }
 
@@ -231,29 +243,33 @@ impl SessionReviewState {
         }
     }
 
-    /// Applies the changed users and access rules to every session. Starts over if they change again meanwhile.
+    /// Applies the changed users and access rules to the sessions. Starts over if they change again meanwhile.
     async fn apply_access_changes_in_background(self: Rc<Self>) {
-        loop {
+        // The first pass covers the changes from before its start.
+        self.next_terms.take();
+        while self.terms.borrow().is_some() {
             let change = self.progress.borrow().requested;
-            sessions::for_each_loaded(&self.router, |session| {
+            let is_affected = |session: &Session| {
+                let terms = self.terms.borrow();
+                terms.as_ref().is_some_and(|it| it.may_affect(session))
+            };
+            for_each_connected_first(&self.router, is_affected, |session| {
                 if let Some(terms) = &*self.terms.borrow() {
-                    terms.enforce_on_session(&self.router, &session);
-                    note_login(&self.has_unknown_logins, &session);
+                    terms.enforce_on_session(&self.router, session);
+                    note_login(&self.has_unknown_logins, session);
                 }
             })
             .await;
             self.progress.send_modify(|it| it.completed = change);
-            if self.progress.borrow().requested == change {
-                self.terms.take();
-                return;
-            }
+            self.terms.replace(self.next_terms.take());
         }
     }
 }
 
 fn note_login(has_unknown_logins: &AtomicBool, session: &Session) {
-    let client = session.client_info();
-    let is_unknown = client.user.is_some() && Login::decode(client.login) == Login::Unknown;
+    let is_unknown = session.read_client(|client| {
+        client.user.is_some() && Login::decode(client.login) == Login::Unknown
+    });
     if is_unknown && !is_reserved_client_id(&session.client_id) {
         has_unknown_logins.store(true, Ordering::Relaxed);
     }

@@ -1,6 +1,6 @@
 //! Effects of changed users and access rules on an existing session.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use dunlin_auth::{AccessPolicy, Login, LoginStatus, PasswordVersion};
@@ -14,7 +14,7 @@ use dunlin_queues::Address;
 use dunlin_router::{ClientInfo, Revocation, Router, Session};
 
 /// Maximum number of names that merged changes collect in [`SessionTerms::only_users`]. With more, all sessions are checked.
-const MAX_LISTED_USERS: usize = 10_000;
+const MAX_LISTED_USERS: usize = 250_000;
 
 /// Users and access rules to apply to each session. Applying them twice has no further effect.
 #[derive(Clone, Default)]
@@ -28,8 +28,10 @@ pub struct SessionTerms {
     /// Revocation lists for client certificates, each with the name of its listener. Empty if this change doesn't
     /// affect them.
     pub revocation_lists: Vec<(Arc<str>, Arc<RevocationLists>)>,
-    /// Users whose sessions this change affects. `None` if it may affect any session.
-    pub only_users: Option<BTreeSet<String>>,
+    /// Users whose logins this change may end. `None` if it may affect any session.
+    pub only_users: Option<HashSet<String>>,
+    /// Whether this change may affect the read permissions of sessions beyond those of `only_users`.
+    pub has_new_rules: bool,
 }
 
 impl SessionTerms {
@@ -42,6 +44,7 @@ impl SessionTerms {
     pub fn replace_with_newer(&mut self, newer: SessionTerms) {
         self.listeners = newer.listeners.or(self.listeners.take());
         self.policies = newer.policies;
+        self.has_new_rules |= newer.has_new_rules;
         self.only_users = match (self.only_users.take(), newer.only_users) {
             (Some(mut users), Some(more)) if users.len() + more.len() <= MAX_LISTED_USERS => {
                 users.extend(more);
@@ -58,7 +61,8 @@ impl SessionTerms {
     /// disconnects the client without publishing its will. If its user was deleted or its certificate revoked, also
     /// ends the session.
     pub fn enforce_on_session(&self, router: &Router, session: &Arc<Session>) {
-        if !self.may_affect(session) {
+        let may_end_login = self.may_end_login(session);
+        if !may_end_login && !self.has_new_rules {
             return;
         }
         if let Some(listeners) = &self.listeners {
@@ -74,7 +78,7 @@ impl SessionTerms {
                 session.wake();
             }
         }
-        if is_reserved_client_id(&session.client_id) {
+        if !may_end_login || is_reserved_client_id(&session.client_id) {
             return;
         }
         self.enforce_revocation_lists(router, session);
@@ -98,12 +102,17 @@ impl SessionTerms {
         self.login_status(client_id, &mut client, is_connected) == Some(LoginStatus::Deleted)
     }
 
-    fn may_affect(&self, session: &Session) -> bool {
+    /// Returns whether [`SessionTerms::enforce_on_session`] has anything to check.
+    pub(crate) fn may_affect(&self, session: &Session) -> bool {
+        self.has_new_rules || self.may_end_login(session)
+    }
+
+    /// Checking a login takes up to four searches in the catalog, which cost far more than this test.
+    fn may_end_login(&self, session: &Session) -> bool {
         let Some(users) = &self.only_users else {
             return true;
         };
-        let user = session.client_info().user;
-        user.is_some_and(|user| users.contains(&*user))
+        session.read_client(|client| client.user.is_some_and(|user| users.contains(user)))
     }
 
     /// Calls [`revoke_certificate`] if the lists of the client's listener revoke its certificate.

@@ -126,7 +126,7 @@ impl Node {
             let Some(access) = update.access else { return };
             policy.replace_with(|policy| policy.with_managed(access));
             let mut reviewed = reviewed.borrow_mut();
-            if update.changed.only_adds_users() {
+            if update.changed.lists_ended_logins() {
                 reviewed.extend(update.changed.ended_logins().iter().cloned());
             } else {
                 reviewed.push("*".into());
@@ -349,6 +349,29 @@ async fn a_user_is_refused_while_it_is_expired() {
 
         node.change(expiry(Expiry::Never)).await.unwrap();
         assert!(node.keeps(&grant));
+    };
+    LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_deletion_lists_its_users_even_if_they_have_expired() {
+    let test = async {
+        let node = Node::start(7).await;
+        node.change(expiry(Expiry::At(START_MS))).await.unwrap();
+        let mut names = Vec::from_iter((0..12_000).map(|number| format!("user-{number:05}")));
+        let base = node.store.current();
+        let hash = base.password_hash("ada").unwrap();
+        let mut full = base.next();
+        full.set_users(&Vec::from_iter(names.iter().map(|name| (&**name, hash))));
+        node.store.install(&full, false);
+        node.reviewed.take();
+
+        // The first user stays, and `ada` goes instead.
+        names[0] = "ada".into();
+        let mut rest = full.next();
+        rest.remove_users(&names.iter().cloned().collect());
+        node.store.install(&rest, false);
+        assert_eq!(node.reviewed.take(), names);
     };
     LocalSet::new().run_until(test).await;
 }

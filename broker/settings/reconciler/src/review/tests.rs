@@ -1,11 +1,11 @@
-//! Tests of changes that arrive before the affected sessions are loaded.
+//! Tests of passes over sessions, and of changes that arrive before the affected sessions are loaded.
 
 use std::path::Path;
 
 use dunlin_auth::{
     AccessPolicy, AclFile, AllowAnonymous, PasswordAuthenticator, PasswordFile, UserGeneration,
 };
-use dunlin_codec::Qos;
+use dunlin_codec::{Qos, ReasonCode};
 use dunlin_connection::{ConnectionLimits, ListenerContext};
 use dunlin_journal::{Change, ClientIdentity, SubscriptionFlags, SubscriptionState};
 use dunlin_log::{MemoryDisk, Options};
@@ -16,7 +16,8 @@ use dunlin_session::{ServerOptions, SessionId};
 use dunlin_store::DiskStore;
 use dunlin_time::Clock;
 use dunlin_topic::TopicName;
-use tokio::task::LocalSet;
+use tokio::task::{LocalSet, yield_now};
+use tokio::time::Instant;
 
 use super::*;
 
@@ -109,6 +110,59 @@ fn terms_with_user(user: &str) -> SessionTerms {
         policies: vec![(LISTENER.into(), Arc::new(policy))],
         ..SessionTerms::default()
     }
+}
+
+/// Returns the router of [`start`] with all sessions loaded, and too many connected clients for an immediate review.
+async fn start_with_connected_clients() -> Arc<Router> {
+    let router = start();
+    router.load_all_sessions().await;
+    for number in 0..MAX_IMMEDIATE_SESSIONS {
+        resume(&router, &format!("client-{number}")).await;
+    }
+    router
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pass_disconnects_in_steps_and_then_visits_offline_sessions() {
+    let router = start_with_connected_clients().await;
+    let began = Instant::now();
+    let mut visits = Vec::new();
+    let is_selected = |session: &Session| &*session.client_id != "bob";
+    for_each_connected_first(&router, is_selected, |session| {
+        let was_connected = session.disconnect(ReasonCode::AdministrativeAction, "test");
+        visits.push((was_connected, began.elapsed()));
+    })
+    .await;
+    let (offline, connected) = visits.split_last().unwrap();
+    assert!(!offline.0 && connected.iter().all(|visit| visit.0));
+    assert_eq!(connected.len(), MAX_IMMEDIATE_SESSIONS);
+    // No worker closes these connections, which slows the pass down, but doesn't stop it.
+    let at_once = connected.iter().filter(|visit| visit.1.is_zero()).count();
+    assert!(at_once < connected.len() / 2);
+    assert!(began.elapsed() < Duration::from_secs(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_logins_of_listed_users_are_checked_even_with_new_rules() {
+    let test = async {
+        let router = start_with_connected_clients().await;
+        let review = SessionReview::new(router.clone());
+        let revocation = |client_id: &str| router.session(client_id).unwrap().revocation();
+        let delete = |user: &str| {
+            let terms = SessionTerms {
+                has_new_rules: true,
+                ..terms_with_user("eve")
+            };
+            review.apply_to_users(terms, &BTreeSet::from([user.to_owned()]));
+        };
+        delete("nobody");
+        yield_now().await;
+        delete("bob");
+        review.completion().wait().await;
+        assert_eq!(revocation("bob"), Some(Revocation::Session));
+        assert_eq!(revocation("ada"), None);
+    };
+    LocalSet::new().run_until(test).await;
 }
 
 #[tokio::test]
