@@ -289,6 +289,55 @@ fn a_scoped_token_publishes_and_reads_only_its_topics() {
 }
 
 #[test]
+fn devices_reply_from_behind_mount_points() {
+    let scoped = "{ name = 'app', token = 'app-0123456789abcdef', role = 'publish', topics = ['mp/cmd', 'mp/r/+'] }";
+    let daemon = Daemon::start(&format!(
+        "{}{LISTENER}{LISTENER}mount_point = 'mp/'\n",
+        settings(&[scoped.into()])
+    ));
+    let mut outside = daemon.client("outside");
+    let mut pump = Device::new("pump", "ada").on(1).connect(&daemon);
+    pump.subscribe("cmd", Qos::AtMostOnce);
+    let start = |authorization: &str, response_topic: Option<&str>| {
+        let body = command("mp/cmd", response_topic);
+        send(&daemon, authorization, &body.to_string())
+    };
+    let operator = daemon.authorization();
+    let app = header("app");
+    for (authorization, response_topic) in [
+        (&operator, None),
+        (&operator, Some("r/1")),
+        (&operator, Some("mp/r/1")),
+        (&app, None),
+        (&app, Some("r/1")),
+    ] {
+        let caller = start(authorization, response_topic);
+        let frame = pump.expect_message("cmd", b"start");
+        let received = frame.publish().properties;
+        let topic = received.response_topic().expect("a topic");
+        pump.publish(topic, b"running", Qos::AtLeastOnce);
+        let (_, answer) = response(caller);
+        assert_eq!(answer["reply"]["topic"], format!("mp/{topic}"), "{answer}");
+    }
+
+    // A client without the mount point can reply too.
+    let caller = start(&operator, Some("r/1"));
+    pump.expect_message("cmd", b"start");
+    outside.publish("r/1", b"running", Qos::AtLeastOnce);
+    assert_eq!(response(caller).1["reply"]["topic"], "r/1");
+
+    // The token reads only its own topics, on which a device with a fixed topic replies.
+    assert_eq!(response(start(&app, Some("state"))).0, 403);
+    for (response_topic, foreign) in [("r/1", "r/1"), ("mp/r/1", "mp/mp/r/1")] {
+        let caller = start(&app, Some(response_topic));
+        pump.expect_message("cmd", b"start");
+        outside.publish(foreign, b"private", Qos::AtLeastOnce);
+        pump.publish("r/1", b"running", Qos::AtLeastOnce);
+        assert_eq!(response(caller).1["reply"]["payload"], "running");
+    }
+}
+
+#[test]
 fn a_revocation_and_a_shutdown_end_the_wait() {
     let daemon = Daemon::with(&settings(&[token("app", "operate", None)]));
     let mut pump = daemon.client("pump");

@@ -127,7 +127,7 @@ pub struct Publish {
     #[serde(default, deserialize_with = "crate::integer::read")]
     #[schemars(range(min = 1, max = MAX_REPLY_TIMEOUT_MS))]
     pub reply_timeout_ms: Option<u32>,
-    /// Response Topic, without the prefix of a tenant; default with `reply_timeout_ms`: `replies/` and a random ID.
+    /// Response Topic, without the prefix of a tenant or mount point; default with `reply_timeout_ms`: `replies/` and a random ID.
     #[serde(default)]
     #[schemars(pattern(r"^[^$+#\u0000][^+#\u0000]*$"))]
     pub response_topic: Option<String>,

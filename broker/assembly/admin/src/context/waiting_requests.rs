@@ -38,7 +38,7 @@ pub struct WaitingRequests {
 
 /// Description of the reply to a request.
 pub(crate) struct ExpectedReply<'a> {
-    /// Response topic, with the prefix of its tenant.
+    /// Response topic, with the prefix of its tenant or mount point.
     pub topic: SubscriptionBuf,
     pub correlation_data: &'a [u8],
     /// Whether the request is published on its own response topic.

@@ -134,9 +134,10 @@ pub async fn publish(call: &Call, mut request: Publish) -> Answer<Published> {
         return Err(reply::bad_request(&what));
     }
     call.caller.check_topics(&request.topic)?;
+    let mut reply_topics =
+        request_reply::reply_topics(&call.admin.config.running().current.config, &request);
     if names_response_topic {
-        let response_topic = request_reply::full_response_topic(&request);
-        call.caller.check_topics(&response_topic)?;
+        request_reply::keep_permitted(&call.caller, &mut reply_topics)?;
     }
     let now = call.admin.router.now().wall;
     let expiry = request.expiry_seconds;
@@ -149,7 +150,8 @@ pub async fn publish(call: &Call, mut request: Publish) -> Answer<Published> {
         return send(call, message).await;
     };
     let timeout = Duration::from_millis(milliseconds.into());
-    request_reply::publish_and_wait(call, &request, timeout, send(call, message)).await
+    request_reply::publish_and_wait(call, &request, reply_topics, timeout, send(call, message))
+        .await
 }
 
 /// Publishes a valid message, if the broker has room for it.

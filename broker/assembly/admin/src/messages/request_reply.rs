@@ -1,15 +1,18 @@
 //! Requests of `publish` that wait for a reply (MQTT 5, 4.10).
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use dunlin_api::ErrorCode;
 use dunlin_api::messages::{Publish, Published, ReplyMessage, UserProperty};
 use dunlin_auth::generate_password;
+use dunlin_config::Config;
 use dunlin_metrics::Counter;
 use dunlin_router::{NODE_ISOLATED, ServiceState};
 use dunlin_session::Message;
 use dunlin_topic::{SubscriptionBuf, tenant};
+use futures_util::future::{join_all, select_all};
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -17,7 +20,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::payload::payload_excerpt;
 use crate::call::Call;
 use crate::context::Admin;
-use crate::context::waiting_requests::{ExpectedReply, ReplyError};
+use crate::context::waiting_requests::{
+    ExpectedReply, ReceivedReply, ReplyError, ReplySubscription,
+};
 use crate::http::budget::Shortage;
 use crate::http::guard::Caller;
 use crate::http::reply::{self, Answer, Reply};
@@ -40,10 +45,43 @@ pub fn add_defaults(request: &mut Publish) -> Answer<()> {
     Ok(())
 }
 
-/// Subscribes to the response topic, runs `publish`, and waits for the reply.
+/// Returns the topics on which a message to the Response Topic of a request can arrive: with the prefix of the tenant that
+/// gets the request, or else unchanged and behind each mount point that contains the request's topic.
+pub fn reply_topics(config: &Config, request: &Publish) -> BTreeSet<String> {
+    let Some(topic) = &request.response_topic else {
+        return BTreeSet::new();
+    };
+    if let Some(name) = tenant::of(&request.topic) {
+        return BTreeSet::from([tenant::topic(name, topic)]);
+    }
+    // Clients without a mount point may get the request too, so the Response Topic itself can't be adapted.
+    let mut topics = BTreeSet::from([topic.clone()]);
+    for listener in &config.listeners {
+        if request.topic.starts_with(listener.mount_point.as_str()) {
+            topics.insert(format!("{}{topic}", listener.mount_point));
+        }
+    }
+    topics
+}
+
+/// Removes the topics that the caller may not read.
+///
+/// # Errors
+/// An error response, if the caller may read none of them.
+pub fn keep_permitted(caller: &Caller, topics: &mut BTreeSet<String>) -> Answer<()> {
+    let mut refusal = Ok(());
+    topics.retain(|topic| {
+        refusal = caller.check_topics(topic);
+        refusal.is_ok()
+    });
+    if topics.is_empty() { refusal } else { Ok(()) }
+}
+
+/// Subscribes to `reply_topics`, which must not be empty, runs `publish`, and waits for the first reply.
 pub async fn publish_and_wait(
     call: &Call,
     request: &Publish,
+    reply_topics: BTreeSet<String>,
     reply_timeout: Duration,
     publish: impl Future<Output = Answer<Published>>,
 ) -> Answer<Published> {
@@ -65,16 +103,21 @@ pub async fn publish_and_wait(
     if admin.router.service_state(admin.router.now().monotonic) == ServiceState::Expired {
         return Err(not_published(NODE_ISOLATED));
     }
-    let topic = full_response_topic(request);
     let correlation_data = request.correlation_data.as_deref().unwrap_or_default();
-    let mut subscription = requests.subscribe(ExpectedReply {
-        gets_own_request: topic == request.topic,
-        topic: SubscriptionBuf::new(topic)
-            .map_err(|error| reply::bad_request(&format!("response_topic: {error}")))?,
-        correlation_data: correlation_data.as_bytes(),
-        tenant: caller.tenant.clone(),
-    });
-    let announced = timeout(SUBSCRIBE_TIMEOUT, subscription.wait_until_announced()).await;
+    let mut subscriptions = Vec::new();
+    for topic in reply_topics {
+        subscriptions.push(
+            requests.subscribe(ExpectedReply {
+                gets_own_request: topic == request.topic,
+                topic: SubscriptionBuf::new(topic)
+                    .map_err(|error| reply::bad_request(&format!("response_topic: {error}")))?,
+                correlation_data: correlation_data.as_bytes(),
+                tenant: caller.tenant.clone(),
+            }),
+        );
+    }
+    let announcements = subscriptions.iter().map(|one| one.wait_until_announced());
+    let announced = timeout(SUBSCRIBE_TIMEOUT, join_all(announcements)).await;
     announced.map_err(|_| not_published("timeout while subscribing to the reply"))?;
     admin.tokens.check(caller)?;
 
@@ -92,7 +135,7 @@ pub async fn publish_and_wait(
     place.set_reply_deadline(deadline);
     let received = tokio::select! {
         biased;
-        received = subscription.receive() => Some(received),
+        received = first_reply(&mut subscriptions) => Some(received),
         () = sleep_until(deadline) => None,
         () = place.wait_until_closed() => None,
         () = wait_for_revocation(admin, caller) => None,
@@ -114,13 +157,12 @@ pub async fn publish_and_wait(
     Ok(published)
 }
 
-/// Returns the response topic with the prefix of the tenant that gets the request.
-pub fn full_response_topic(request: &Publish) -> String {
-    let topic = request.response_topic.as_deref().unwrap_or_default();
-    match tenant::of(&request.topic) {
-        Some(name) => tenant::topic(name, topic),
-        None => topic.into(),
-    }
+async fn first_reply(
+    subscriptions: &mut [ReplySubscription<'_>],
+) -> Result<ReceivedReply, ReplyError> {
+    let replies = subscriptions.iter_mut().map(|one| Box::pin(one.receive()));
+    let (first, ..) = select_all(replies).await;
+    first
 }
 
 /// Waits until the caller loses its access. All requests with the same token share one task that checks it.
