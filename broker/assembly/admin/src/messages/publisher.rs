@@ -32,10 +32,10 @@ pub async fn publish_and_count(
     if published.is_refused {
         unreported = Unreported::default();
     }
-    let matched = published.matched + unreported.matched;
+    let (matched, dropped) = unreported.add_to(published.matched, published.full);
     Ok(messages::Published {
         matched,
-        dropped: matched.min(published.full + unreported.denied),
+        dropped,
         reason_code: published.reason() as u8,
         ..messages::Published::default()
     })

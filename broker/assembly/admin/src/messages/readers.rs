@@ -46,13 +46,30 @@ pub const BODY_LIMITS: BodyLimits = BodyLimits {
     ..BodyLimits::LARGE
 };
 
-/// Subscribers of a message that the result of publishing it lacks.
-#[derive(Debug, Default, PartialEq, Eq)]
+/// Corrections of the numbers of subscribers in the result of publishing a message.
+#[derive(Default)]
 pub(super) struct Unreported {
     /// Number of subscribers on other nodes, apart from the first of each node.
-    pub matched: usize,
+    matched: usize,
+    /// Number of other nodes that have a matching route, but no subscriber. Routes outlast their last subscriber.
+    stale: usize,
     /// Number of subscribers that may not read the message. A shared subscription counts once, if no member may.
-    pub denied: usize,
+    denied: usize,
+}
+
+impl Unreported {
+    /// Returns the numbers of all subscribers and of those that don't get the message, given `matched` and `full` of the
+    /// result of publishing it.
+    pub fn add_to(&self, matched: usize, full: usize) -> (usize, usize) {
+        let mut matched = matched + self.matched;
+        // A node with a stale route may be among the full ones, and would then seem to be a real subscriber.
+        if full == 0 && matched > 0 {
+            // A subscriber may get the message and leave before its node counts. One remains, so that callers don't repeat
+            // a delivered message, and still wait for its reply.
+            matched = matched.saturating_sub(self.stale).max(1);
+        }
+        (matched, matched.min(full + self.denied))
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -71,11 +88,11 @@ pub(super) async fn count(admin: &Rc<Admin>, message: &Publication<'_>) -> Unrep
     let deadline = Instant::now() + COUNT_TIMEOUT;
     let remote = admin.dispatch.borrow_mut().remote_readers(message);
     let others = remote.responsive.iter().map(|&store_id| async move {
-        let count = count_in_store(admin, store_id, message, deadline).await;
-        (store_id, count)
+        let count = count_in_store(admin, store_id, message, deadline).await?;
+        Some((store_id, count))
     });
     let (own, others) = join(count_here(admin, message, None, deadline), join_all(others)).await;
-    add_up(&remote, own, &others.into_iter().collect())
+    add_up(&remote, own, &others.into_iter().flatten().collect())
 }
 
 /// Handles `POST recipients`.
@@ -104,16 +121,17 @@ pub async fn respond(call: &Call, body: Anything) -> Answer<Anything> {
     Ok(Anything(json!(Counts { counts })))
 }
 
-/// Combines the count of this node with those of the session stores on other nodes.
+/// Combines the count of this node with those of the session stores on other nodes that have answered.
 fn add_up(remote: &RemoteReaders, mut own: Count, others: &BTreeMap<u16, Count>) -> Unreported {
     let mut sum = Unreported {
-        matched: 0,
         denied: own.denied,
+        ..Unreported::default()
     };
     for count in remote.stores.iter().filter_map(|store| others.get(store)) {
         // One subscriber stands for those that weren't counted.
         let subscribers = count.allowed + count.denied + usize::from(count.next.is_some());
         sum.matched += subscribers.saturating_sub(1);
+        sum.stale += usize::from(subscribers == 0);
         sum.denied += count.denied;
     }
     for group in &remote.groups {
@@ -147,13 +165,14 @@ async fn count_here(
     count
 }
 
-/// Counts the subscribers in a session store of another node, until the deadline or the first missing answer.
+/// Counts the subscribers in a session store of another node, until the deadline or the first missing answer. Returns `None`
+/// without any answer.
 async fn count_in_store(
     admin: &Rc<Admin>,
     store_id: u16,
     message: &Publication<'_>,
     deadline: Instant,
-) -> Count {
+) -> Option<Count> {
     let mut count = Count::default();
     loop {
         let question = Question {
@@ -163,11 +182,11 @@ async fn count_in_store(
             after: count.next,
         };
         let Ok(Ok(answer)) = timeout_at(deadline, enqueue(admin, store_id, question)).await else {
-            return count;
+            return count.next.is_some().then_some(count);
         };
         count.add_next(answer);
         if count.next.is_none() {
-            return count;
+            return Some(count);
         }
     }
 }
@@ -259,13 +278,44 @@ mod tests {
             ..Count::default()
         };
         for (third, matched, denied) in [
-            (denying(2), 3, 7),
-            (Count::default(), 2, 4),
-            (incomplete, 4, 6),
+            (Some(denying(2)), 3, 7),
+            (None, 2, 4),
+            (Some(incomplete), 4, 6),
         ] {
-            let others = BTreeMap::from([(2, denying(3)), (3, third)]);
+            let mut others = BTreeMap::from([(2, denying(3))]);
+            others.extend(third.map(|count| (3, count)));
             let sum = add_up(&remote, denying(1), &others);
-            assert_eq!(sum, Unreported { matched, denied });
+            assert_eq!((sum.matched, sum.stale, sum.denied), (matched, 0, denied));
         }
+    }
+
+    #[test]
+    fn the_stale_route_of_a_device_that_has_changed_nodes_does_not_count() {
+        let remote = RemoteReaders {
+            stores: vec![2, 3],
+            ..RemoteReaders::default()
+        };
+        let count = |allowed, denied, next| Count {
+            allowed,
+            denied,
+            next,
+            ..Count::default()
+        };
+        for (old_node, new_node, full, expected) in [
+            (Some(count(0, 0, None)), count(1, 0, None), 0, (1, 0)),
+            (Some(count(0, 0, None)), count(0, 1, None), 0, (1, 1)),
+            // The device may have left after it got the message.
+            (Some(count(0, 0, None)), count(0, 0, None), 0, (1, 0)),
+            // The old node may be the one that didn't get the message.
+            (Some(count(0, 0, None)), count(1, 0, None), 1, (2, 1)),
+            (Some(count(0, 0, Some(7))), count(0, 1, None), 0, (2, 1)),
+            (None, count(0, 1, None), 0, (2, 1)),
+        ] {
+            let mut others = BTreeMap::from([(3, new_node)]);
+            others.extend(old_node.map(|count| (2, count)));
+            let sum = add_up(&remote, Count::default(), &others);
+            assert_eq!(sum.add_to(2, full), expected, "{others:?}");
+        }
+        assert_eq!(Unreported::default().add_to(0, 0), (0, 0));
     }
 }
