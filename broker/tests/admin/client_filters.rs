@@ -2,7 +2,9 @@
 
 use dunlin_codec::{Connect, Property, Qos, ReasonCode, Version};
 use dunlin_testkit::fleet::Device;
-use dunlin_testkit::managed::{delete, get, log_in, log_in_with, request, succeed, user};
+use dunlin_testkit::managed::{
+    delete, get, log_in, log_in_with, password_of, request, succeed, user,
+};
 use dunlin_testkit::{Client, Daemon, Wait, properties};
 use serde_json::{Value, json};
 
@@ -94,6 +96,31 @@ fn clients_have_the_current_attributes_and_passwords_of_their_users() {
     let (_renewed, reason) = log_in_with(&daemon, "ada", "the-new-password");
     assert_eq!(reason, ReasonCode::Success);
     assert_eq!(ids(&daemon, "uses_old_password=true"), json!([]));
+}
+
+#[test]
+fn the_passwords_of_offline_sessions_outlast_a_restart() {
+    let mut daemon = Daemon::with("");
+    succeed(&daemon, "POST", "users", &user("ada"));
+    let visit = |client_id: &str, password: &str| {
+        let device = Device {
+            password,
+            ..Device::new(client_id, "ada")
+        };
+        let mut client = device.persistent().connect(&daemon);
+        // A SUBACK means that the session is stored with its client.
+        client.subscribe("t", Qos::AtLeastOnce);
+        client.disconnect();
+    };
+    visit("old", &password_of("ada"));
+    visit("renewed", &password_of("ada"));
+    let rotation = json!({ "password": "the-new-password", "keep_old_seconds": 3600 });
+    succeed(&daemon, "POST", "users/ada", &rotation);
+    visit("renewed", "the-new-password");
+    daemon.crash();
+    daemon.start_again();
+    assert_eq!(ids(&daemon, "uses_old_password=true"), json!(["old"]));
+    assert_eq!(ids(&daemon, "uses_old_password=false"), json!(["renewed"]));
 }
 
 #[test]

@@ -31,8 +31,8 @@ pub enum Login {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UserGeneration(u32);
 
-/// Checksum of a user's password hash, by which a connection notices a new password. It is not stored, and only that of a
-/// managed user is sent to other nodes.
+/// Checksum of a user's password hash, by which a connection notices a new password. Only that of a managed user is stored
+/// with sessions and sent to other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PasswordVersion(pub NonZeroU32);
 

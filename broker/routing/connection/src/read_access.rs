@@ -52,6 +52,8 @@ pub(crate) fn record_identity(
     let is_unchanged = previous.listener.as_ref() == Some(&listener.name)
         && previous.user.as_deref() == principal.username()
         && (previous.login, previous.is_local) == (client.login, client.is_local)
+        && identity::stored_password_version(&previous)
+            == identity::stored_password_version(client)
         && previous.labels == client.labels
         && principal.details().is_none()
         && session_principal(session).is_none_or(|previous| previous.details().is_none());

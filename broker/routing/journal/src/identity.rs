@@ -4,6 +4,7 @@
 //! Readers skip fields with unknown letters.
 
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 
 /// Maximum length of an encoded identity with [`IdentityDetails`].
 const MAX_IDENTITY_BYTES_WITH_DETAILS: usize = 8 * 1024;
@@ -20,6 +21,8 @@ pub struct ClientIdentity {
     /// Encoded `Login`: how the client was authenticated, such as by password file or certificate, and the generation
     /// of the user's entry. Comparing it with the current entry shows whether the user was deleted since. 0 if unknown.
     pub login: u32,
+    /// `PasswordVersion` of a managed user's login: a checksum of the hash of its password.
+    pub password_version: Option<NonZeroU32>,
     /// Whether the client is known to have connected from another machine.
     pub is_remote: bool,
     /// The client's address, and the attributes and rules from its authentication. `None` if no access rule needed
@@ -62,7 +65,10 @@ impl ClientIdentity {
         if text.len() > MAX_IDENTITY_BYTES_WITH_DETAILS {
             text.truncate(without_details);
         }
-        // The labels come last, so that they can't displace the details, which access rules need.
+        // These fields come last, so that they can't displace the details, which access rules need.
+        if let Some(version) = self.password_version {
+            put(&mut text, 'p', &version.to_string());
+        }
         if !self.labels.is_empty() {
             put(&mut text, 'm', &self.labels);
         }
@@ -90,6 +96,7 @@ impl ClientIdentity {
             'k' => self.listener_key = value.into(),
             'u' => self.user = Some(value.into()),
             'i' => self.login = value.parse().ok()?,
+            'p' => self.password_version = Some(value.parse().ok()?),
             'x' => self.is_remote = true,
             'm' => self.labels = value.into(),
             'd' => self.details = Some(IdentityDetails::default()),
@@ -177,6 +184,16 @@ mod tests {
             ..ClientIdentity::default()
         };
         assert!(identity.encode().ends_with("l0:k0:i2:21x0:"));
+        assert_eq!(ClientIdentity::decode(&identity.encode()), Some(identity));
+    }
+
+    #[test]
+    fn a_password_version_has_a_fixed_encoding() {
+        let identity = ClientIdentity {
+            password_version: NonZeroU32::new(4096),
+            ..identity()
+        };
+        assert_eq!(identity.encode(), format!("{ENCODED}p4:4096"));
         assert_eq!(ClientIdentity::decode(&identity.encode()), Some(identity));
     }
 

@@ -156,6 +156,7 @@ pub(crate) fn restored_client_info(identity: &ClientIdentity, listener: Arc<str>
         user: identity.user.as_deref().map(Into::into),
         listener: Some(listener),
         login: identity.login,
+        password_version: identity.password_version,
         is_local: !identity.is_remote,
         labels: Labels::decode(&identity.labels),
         ..ClientInfo::default()

@@ -1,8 +1,9 @@
 //! Identity of a client in the store, from which the read permissions of its session are restored.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use dunlin_auth::{GrantedRules, Permission, Principal, PrincipalDetails};
+use dunlin_auth::{GrantedRules, Login, Permission, Principal, PrincipalDetails};
 use dunlin_journal::{Change, ClientIdentity, IdentityDetails};
 use dunlin_router::{ClientInfo, Session};
 
@@ -44,11 +45,18 @@ pub(crate) fn encode(
         listener_key: listener.key.to_string(),
         user: principal.username().map(Into::into),
         login: client.login,
+        password_version: stored_password_version(client),
         is_remote: !client.is_local,
         details: principal.details().map(stored_details),
         labels: client.labels.encoded().into(),
     };
     identity.encode()
+}
+
+/// Returns the version of a managed user's password. That of a password in a file means nothing to another process.
+pub(crate) fn stored_password_version(client: &ClientInfo) -> Option<NonZeroU32> {
+    let is_managed = matches!(Login::decode(client.login), Login::Managed(_));
+    client.password_version.filter(|_| is_managed)
 }
 
 /// Adds the stored details of a client to its principal. Adds none if they are invalid.
