@@ -72,12 +72,13 @@ fn clients_have_the_current_attributes_and_passwords_of_their_users() {
     let daemon = Daemon::with("");
     for (name, site) in [("ada", "north"), ("bob", "south")] {
         let mut body = user(name);
-        body["attributes"] = json!({ "site": site });
+        body["attributes"] = json!({ "site": site, "token_type": name });
         succeed(&daemon, "POST", "users", &body);
     }
     let _clients = ["ada", "bob"].map(|name| log_in(&daemon, name));
     assert_eq!(ids(&daemon, "attribute=site=n*"), json!(["ada"]));
-    let moved = json!({ "attributes": { "site": "north" } });
+    assert_eq!(ids(&daemon, "attribute=token_type=bob"), json!(["bob"]));
+    let moved = json!({ "attributes": { "site": "north", "token_type": "bob" } });
     succeed(&daemon, "PATCH", "users/bob", &moved);
     assert_eq!(ids(&daemon, "attribute=site=n*"), json!(["ada", "bob"]));
     assert_eq!(

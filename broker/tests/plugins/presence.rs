@@ -1,7 +1,9 @@
 //! Remote systems forward the events of clients, and rules derive messages from them.
 
-use dunlin_codec::Qos;
+use dunlin_codec::{Qos, ReasonCode};
 use dunlin_testkit::fleet::{Device, EVENTS, expect_events, receive_json};
+use dunlin_testkit::managed::{request, succeed};
+use dunlin_testkit::settings::{expect_error, expect_output};
 use dunlin_testkit::{Daemon, LISTENER};
 use serde_json::json;
 
@@ -73,6 +75,33 @@ fn rules_for_events_without_presence_cause_a_warning() {
     daemon.configure(&format!("{LISTENER}{}", rules(STATUS)));
     daemon.signal(rustix::process::Signal::HUP);
     daemon.expect_log("set `presence.enabled = true`");
+}
+
+#[test]
+fn a_ban_on_an_attribute_that_looks_secret_needs_its_name_in_the_settings() {
+    let jwt = format!(
+        "grants.crypto = true\nkey_sets = [{{ name = 'main', secret = '{KEY}' }}]\n\
+         config = {{ key_set = 'main', attributes = {{ token_type = 'kind' }} }}"
+    );
+    let daemon = Daemon::start(&format!("{LISTENER}{}", plugin("auth-jwt", &jwt)));
+    let ban = "bans/matching?attribute=token_type=trial&confirm=true";
+    let (status, error) = request(&daemon, "POST", ban, &json!({}));
+    assert_eq!(status, 400, "{error}");
+    assert!(error.to_string().contains("presence.attributes"), "{error}");
+
+    expect_output(
+        &daemon,
+        r#"config set presence.attributes=["token_type"]"#,
+        "applied",
+    );
+    succeed(&daemon, "POST", ban, &json!({}));
+    let password = &token(r#"{"sub":"ada","kind":"trial","exp":4000000000}"#);
+    let device = Device {
+        password,
+        ..Device::new("pump", "ada")
+    };
+    assert_eq!(device.ask(&daemon).1, ReasonCode::Banned);
+    expect_error(&daemon, "config unset presence.attributes", "token_type");
 }
 
 #[test]

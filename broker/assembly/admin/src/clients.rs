@@ -4,6 +4,7 @@ pub mod bans;
 pub mod bulk;
 pub mod busiest;
 pub mod details;
+pub mod labels;
 pub mod list;
 pub mod merge;
 mod order;

@@ -244,7 +244,9 @@ fn request_of(client: &Client, certificate: Option<Certificate>) -> ConnectReque
 fn apply_grant(client: &mut Client, grant: Grant, credentials: &[u8], turn: &mut Turn<'_, '_>) {
     // The labels are set first, because they are stored with the details.
     let earlier = client.session.client_info().labels;
-    let labels = earlier.with_attributes(&grant.attributes, &[credentials]);
+    let limits = client.listener.limits.load_full();
+    let public_names = &limits.event_content.attributes;
+    let labels = earlier.with_attributes(&grant.attributes, public_names, &[credentials]);
     client
         .session
         .update_client_info(|info| info.labels = labels);

@@ -260,7 +260,7 @@ alarm_kinds! {
         "The subject is the queue, stream, connector or webhook with [partitions](../guides/partitions.md#change-the-partitions)."
     BansIneffective: Warning, Node, 0 min, [Any(BansIneffective)]
         "Bans have no effect on a node"
-        "Add the CONNECT properties that they name to `presence.properties`, or delete them. `dunlin bans list` marks them."
+        "Add what they name to `presence.properties` or `presence.attributes`, or delete them. `dunlin bans list` marks them."
     RestartPending: Info, Node, 60 min, [Any(RestartPending)]
         "A changed configuration needs a restart"
         "Restart the nodes, one after the other."

@@ -12,7 +12,7 @@ from schemathesis.openapi.checks import RejectedPositiveData
 # Beginnings of the errors for rules that the schemas don't have.
 RULES = [
     # These depend on the settings or the time.
-    r"property: the broker doesn't keep ",
+    r"(attribute|property): the broker doesn't keep ",
     r"expires_at: must be in the future",
     # These combine several parameters or fields.
     r"the filter (needs a condition|must have at most)",
@@ -22,6 +22,7 @@ RULES = [
     r"users\[\d+\]\.name: an earlier user",
     # These texts have a syntax of their own, or a length in bytes.
     r"address: must be an IP address",
+    r"(attribute|property): the name must ",
     r"(users\[\d+\]\.)?(name: must|password_hash: |attributes)",
     r"(user|topic): (must not|.* is not a topic filter)",
     r"topics: ",

@@ -109,7 +109,7 @@ impl ConnectingClient {
     }
 
     fn labels_before_login(&self) -> Labels {
-        Labels::of_login(&[], &[], self.event_properties.as_ref())
+        Labels::of_login(&[], &[], &[], self.event_properties.as_ref())
     }
 
     fn check_filters(

@@ -100,7 +100,7 @@ impl ConnectingClient {
                 deadline,
             )
             .await?;
-        self.labels = labels_of(&grant, &request, self.event_properties.as_ref());
+        self.labels = labels_of(limits, &grant, &request, self.event_properties.as_ref());
         if limits.client_id_from_username {
             use_username_as_client_id(&mut negotiated, grant.username.as_deref())?;
         }
@@ -466,11 +466,17 @@ fn connect_request(connect: &Connect<'_>, peer: &Peer) -> ConnectRequest {
 
 /// Returns the labels of a client that has logged in. A relayed client gets the same ones on both nodes, because the
 /// relaying node passes on its CONNECT and its grant.
-fn labels_of(grant: &Grant, request: &ConnectRequest, properties: Option<&EventDetails>) -> Labels {
+fn labels_of(
+    limits: &ConnectionLimits,
+    grant: &Grant,
+    request: &ConnectRequest,
+    properties: Option<&EventDetails>,
+) -> Labels {
     let password = request.password.as_deref();
     let data = request.authentication.as_ref().map(|it| &*it.data);
     let credentials = [password, data].map(Option::unwrap_or_default);
-    Labels::of_login(&grant.attributes, &credentials, properties)
+    let public_names = &limits.event_content.attributes;
+    Labels::of_login(&grant.attributes, public_names, &credentials, properties)
 }
 
 fn certificate_for_login(certificate: &ClientCertificate) -> Certificate {

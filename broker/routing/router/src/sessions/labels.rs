@@ -62,21 +62,36 @@ impl Labels {
     }
 
     /// Returns the labels of a client that has logged in with `credentials`: its password and Authentication Data.
-    /// Leaves out reserved attributes, and those that look like secrets.
+    /// Leaves out reserved attributes, those with a credential, and those that [look like secrets](Self::hides_attribute).
     pub fn of_login(
         attributes: &[(String, String)],
+        public_names: &[String],
         credentials: &[&[u8]],
         properties: Option<&EventDetails>,
     ) -> Self {
         let properties = Vec::from_iter(properties.into_iter().flat_map(EventDetails::properties));
         let properties = properties.iter().map(|(name, value)| (*name, &**value));
-        Self::new(public(attributes, credentials), properties)
+        Self::new(public(attributes, public_names, credentials), properties)
     }
 
     /// Returns these properties with the attributes of a re-authentication, filtered as in [`Labels::of_login`].
     #[must_use]
-    pub fn with_attributes(&self, attributes: &[(String, String)], credentials: &[&[u8]]) -> Self {
-        Self::new(public(attributes, credentials), self.properties())
+    pub fn with_attributes(
+        &self,
+        attributes: &[(String, String)],
+        public_names: &[String],
+        credentials: &[&[u8]],
+    ) -> Self {
+        Self::new(
+            public(attributes, public_names, credentials),
+            self.properties(),
+        )
+    }
+
+    /// Returns whether a login's attribute is left out because its name looks like that of a secret. `public_names` is the
+    /// value of `presence.attributes`, in which `*` is no statement about a particular attribute.
+    pub fn hides_attribute(name: &str, public_names: &[String]) -> bool {
+        is_secret_name(name) && !public_names.iter().any(|public| public == name)
     }
 
     /// Reads the result of [`Labels::encoded`]. A text that is too long has no labels.
@@ -149,11 +164,12 @@ fn append<'t>(text: &mut String, kind: char, labels: impl IntoIterator<Item = (&
 /// Returns the attributes that are neither reserved nor likely to be secret.
 fn public<'t>(
     attributes: &'t [(String, String)],
+    public_names: &[String],
     credentials: &[&[u8]],
 ) -> impl Iterator<Item = (&'t str, &'t str)> {
     let attributes = attributes.iter().filter(move |(name, value)| {
         !name.starts_with('$')
-            && !is_secret_name(name)
+            && !Labels::hides_attribute(name, public_names)
             && !credentials.iter().any(|secret| reveals(value, secret))
     });
     attributes.map(|(name, value)| (name.as_str(), value.as_str()))
@@ -216,10 +232,15 @@ mod tests {
             ("url", "https://ada:hunter2@example.com"),
             ("compass", "north"),
             ("fw", "1.2"),
+            ("token_type", "id"),
         ]);
-        let labels = Labels::of_login(&attributes, &[b"hunter2", b"1", b""], None);
+        let named = ["*", "url", "$superuser", "token_type"].map(String::from);
+        let labels = Labels::of_login(&attributes, &named, &[b"hunter2", b"1", b""], None);
         let kept = Vec::from_iter(labels.attributes());
-        assert_eq!(kept, [("compass", "north"), ("fw", "1.2")]);
+        assert_eq!(
+            kept,
+            [("compass", "north"), ("fw", "1.2"), ("token_type", "id")]
+        );
     }
 
     #[test]
@@ -232,7 +253,7 @@ mod tests {
     #[test]
     fn a_reauthentication_keeps_the_properties() {
         let labels = Labels::new([("role", "old")], [("fw", "1")]);
-        let renewed = labels.with_attributes(&owned(&[("site", "n")]), &[]);
+        let renewed = labels.with_attributes(&owned(&[("site", "n")]), &[], &[]);
         assert_eq!(renewed, Labels::new([("site", "n")], [("fw", "1")]));
     }
 }

@@ -19,6 +19,7 @@ section! {
         /// Don't include User Properties in which clients send credentials.
         pub properties: Vec<String> = Vec::new(),
         /// Attributes from the client's login that events show in `client_attrs`, or `"*"` for all.
+        /// The list of clients and bans see an attribute with a name such as `token` only if it is named here.
         /// Don't include attributes in which plugins keep secrets.
         pub attributes: Vec<String> = Vec::new(),
         /// Whether a takeover with Clean Start has the reason `discarded`, as in EMQX, instead of

@@ -9,7 +9,7 @@ use dunlin_connection::{BanFilter, BanTarget, ClientFilter};
 use dunlin_topic::tenant;
 
 use crate::call::Call;
-use crate::clients::selection;
+use crate::clients::labels::MissingLabel;
 use crate::context::Admin;
 use crate::http::reply::{self, Answer};
 use crate::tenant_scope;
@@ -20,24 +20,25 @@ pub fn ineffective(admin: &Admin) -> Option<Problem> {
     if !bans.has_filters() {
         return None;
     }
-    let mut names = BTreeSet::new();
+    let mut labels = BTreeSet::new();
     bans.for_each_active(admin.router.now().wall, |target, _| {
-        names.extend(unselected_property(admin, target).map(String::from));
+        labels.extend(missing_label(admin, target));
     });
-    let name = names.first()?;
+    let label = labels.first()?;
     let text = format!(
-        "Bans name the CONNECT property {name:?}, which the broker doesn't keep. Add it to presence.properties, or \
-         delete the bans that `dunlin bans list` marks."
+        "Bans name {label}, which the broker doesn't keep. Add it to {}, or delete the bans that `dunlin bans list` marks.",
+        label.setting()
     );
     Some(admin.problem(AlarmKind::BansIneffective, "Bans have no effect", text))
 }
 
 /// Returns why a ban doesn't keep clients out on this node.
 pub fn warning(admin: &Admin, target: &BanTarget) -> Option<String> {
-    let name = unselected_property(admin, target)?;
+    let label = missing_label(admin, target)?;
     Some(format!(
-        "This ban has no effect on node {}: add {name:?} to presence.properties",
-        admin.name
+        "This ban misses clients on node {}: add {label} to {}",
+        admin.name,
+        label.setting()
     ))
 }
 
@@ -74,9 +75,10 @@ pub fn check_tenant_prefix(call: &Call, conditions: &ClientFilter) -> Answer<()>
     tenant_scope::check_name(&call.caller, pattern.as_str())
 }
 
-fn unselected_property<'t>(admin: &Admin, target: &'t BanTarget) -> Option<&'t str> {
-    match target {
-        BanTarget::Filter(filter) => selection::unselected_property(admin, filter.conditions()),
-        _ => None,
-    }
+fn missing_label(admin: &Admin, target: &BanTarget) -> Option<MissingLabel> {
+    let BanTarget::Filter(filter) = target else {
+        return None;
+    };
+    let running = admin.config.running();
+    MissingLabel::of(admin, &running.current.config.presence, filter.conditions())
 }
