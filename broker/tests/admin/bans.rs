@@ -6,6 +6,7 @@ use dunlin_codec::{Connect, Property, ReasonCode, Version};
 use dunlin_testkit::managed::{
     delete, get, log_in, log_in_with, password_of, request, resume_with_will, succeed, user,
 };
+use dunlin_testkit::settings::{expect_error, expect_output};
 use dunlin_testkit::{Client, Daemon, LISTENER, Wait, properties};
 use serde_json::{Value, json};
 
@@ -153,6 +154,37 @@ fn a_ban_of_a_firmware_lasts_until_the_update_and_says_if_it_cannot_work() {
     assert!(listed.contains("to presence.properties"), "{listed}");
     delete(&daemon, "bans/matching?property=fw=1.*");
     assert!(bans(&daemon).is_empty());
+}
+
+#[test]
+fn a_change_of_the_settings_that_disables_a_ban_needs_a_confirmation() {
+    let daemon = Daemon::with("");
+    let effect = "Bans on the CONNECT property \"fw\" stop working";
+    expect_output(
+        &daemon,
+        r#"config set presence.properties=["fw","model"]"#,
+        "applied",
+    );
+    succeed(
+        &daemon,
+        "POST",
+        "bans/matching?property=fw=1.*&confirm=true",
+        &json!({}),
+    );
+    expect_output(
+        &daemon,
+        r#"config set presence.properties=["fw"]"#,
+        "applied",
+    );
+    expect_output(
+        &daemon,
+        "config unset presence.properties --dry-run",
+        effect,
+    );
+    expect_error(&daemon, "config unset presence.properties", effect);
+    expect_output(&daemon, "config unset presence.properties --yes", effect);
+    // A ban that already has no effect doesn't hold up other changes.
+    expect_output(&daemon, "config set limits.topic_levels 7", "applied");
 }
 
 #[test]

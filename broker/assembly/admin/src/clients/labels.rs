@@ -1,9 +1,10 @@
 //! Properties and attributes that filters name, but that sessions don't keep.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use dunlin_config::PresenceConfig;
-use dunlin_connection::ClientFilter;
+use dunlin_connection::{BanTarget, ClientFilter};
 use dunlin_router::{EventDetails, Labels};
 
 use crate::context::Admin;
@@ -70,4 +71,26 @@ pub fn check(admin: &Admin, filter: &ClientFilter) -> Answer<()> {
         "{parameter}: the broker doesn't keep {label}; add it to {}, which applies to later logins",
         label.setting()
     )))
+}
+
+/// Returns a sentence for each label that working bans would lose under the settings `next`.
+pub fn effects_on_bans(admin: &Admin, next: &PresenceConfig) -> Vec<String> {
+    let running = admin.config.running();
+    let current = &running.current.config.presence;
+    let mut lost = BTreeSet::new();
+    let bans = admin.admissions.bans();
+    bans.for_each_active(admin.router.now().wall, |target, _| {
+        if let BanTarget::Filter(filter) = target
+            && MissingLabel::of(admin, current, filter.conditions()).is_none()
+        {
+            lost.extend(MissingLabel::of(admin, next, filter.conditions()));
+        }
+    });
+    let describe = |label: &MissingLabel| {
+        format!(
+            "Bans on {label} stop working, because {} no longer selects it: banned clients can connect again.",
+            label.setting()
+        )
+    };
+    lost.iter().map(describe).collect()
 }

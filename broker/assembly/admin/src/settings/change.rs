@@ -21,6 +21,7 @@ use super::status::wait_until_applied;
 use super::tokens;
 use crate::access::change::{commit_failure, requested_version};
 use crate::call::Call;
+use crate::clients::labels;
 use crate::context::Admin;
 use crate::http::reply::{self, Answer};
 use crate::oidc::person::roles_by_digest;
@@ -114,7 +115,8 @@ async fn try_change(
         result.changes.extend(plan.differences.iter().cloned());
         let before = access_plugins(admin.listeners.borrow().plugins());
         let after = &checked.access_plugins;
-        let effects = plugin_warnings::for_removal(&before, after);
+        let mut effects = plugin_warnings::for_removal(&before, after);
+        effects.extend(effects_on_bans(admin, &next)?);
         if wanted.mode == Mode::Rollback {
             result
                 .warnings
@@ -186,6 +188,17 @@ pub(super) fn check_values(
         warnings.push("requests for metrics require a token from now on; give Prometheus one with the role `metrics`".into());
     }
     Ok(warnings)
+}
+
+/// Returns a sentence for each kind of bans that the settings `next` would disable.
+fn effects_on_bans(admin: &Admin, next: &ManagedSettings) -> Answer<Vec<String>> {
+    if !admin.admissions.bans().has_filters() {
+        return Ok(Vec::new());
+    }
+    let current = &admin.config.running().current;
+    let merged = current.with_managed(next, admin.uploads().directory());
+    let presence = merged.map_err(refusal)?.config.presence;
+    Ok(labels::effects_on_bans(admin, &presence))
 }
 
 /// Stores the version after that of `base`, together with the edits of `plan`. Returns `false` if another change came first.

@@ -95,7 +95,7 @@ pub struct SettingsOptions {
     /// Only check the change on all nodes, and show the differences
     #[arg(long)]
     pub dry_run: bool,
-    /// Don't ask. Except in a rollback, accept limits that can delete stored messages, the first access rule, and the removal of queues, streams, their topics, deny rules, the last rule, or the last auth or ACL plugin
+    /// Don't ask. Except in a rollback, accept limits that can delete stored messages, the first access rule, and the removal of queues, streams, their topics, deny rules, the last rule, the last auth or ACL plugin, or a property or attribute that a ban needs
     #[arg(long)]
     pub yes: bool,
     /// Fail unless the managed settings have this version. A version from `dunlin config diff`, such as 3-1f0c52a9be47, also covers queues, streams and rules
