@@ -68,6 +68,8 @@ pub enum InvalidFilter {
     Repeated(String),
     #[error("{0}: must be non-empty, percent-encoded text")]
     Malformed(String),
+    #[error("{0}: the name must not be empty, and that of an attribute must not start with $")]
+    Name(String),
     #[error("{0}: {1}")]
     Pattern(String, PatternTooLong),
     #[error("{0} occurs more than {MAX_LABEL_CONDITIONS} times")]
@@ -247,7 +249,12 @@ impl ClientFilter {
                 if conditions.len() == MAX_LABEL_CONDITIONS {
                     return Err(InvalidFilter::TooMany(name.into()));
                 }
-                conditions.push(LabelCondition::new(value).map_err(invalid)?);
+                let condition = LabelCondition::new(value).map_err(invalid)?;
+                let is_reserved = name == "attribute" && condition.name.starts_with('$');
+                if is_reserved || condition.name.is_empty() {
+                    return Err(InvalidFilter::Name(name.into()));
+                }
+                conditions.push(condition);
                 conditions.sort_by_cached_key(LabelCondition::to_string);
                 conditions.dedup();
                 false
@@ -294,16 +301,16 @@ impl FromStr for ClientFilter {
 }
 
 impl LabelCondition {
-    /// Parses `NAME=PATTERN` or `NAME`.
+    /// Parses `NAME=PATTERN` or `NAME`, and ignores spaces around each part.
     ///
     /// # Errors
     /// The pattern is too long.
     pub fn new(text: &str) -> Result<Self, PatternTooLong> {
         let (name, pattern) = match text.split_once('=') {
-            Some((name, pattern)) => (name, Some(Pattern::new(pattern)?)),
+            Some((name, pattern)) => (name, Some(Pattern::new(pattern.trim())?)),
             None => (text, None),
         };
-        let name = name.into();
+        let name = name.trim().into();
         Ok(LabelCondition { name, pattern })
     }
 
@@ -379,6 +386,7 @@ mod tests {
             ("property=fw&property=fw=1.2.*", true),
             ("property=fw=1.2", false),
             ("property=site", false),
+            ("attribute=+site+=+north+&property=fw+", true),
             ("attribute=site=north&attribute=model=X", true),
             // The attribute of the login hides that of the user.
             ("attribute=site=south", false),
@@ -410,6 +418,14 @@ mod tests {
                     &attribute=model&attribute=site=a%26b%20%2B%C3%A9%25&property=fw=1.*";
         assert_eq!(filter.as_ref().unwrap().to_string(), text);
         assert_eq!(text.parse::<ClientFilter>(), filter);
+    }
+
+    #[test]
+    fn names_that_no_label_has_are_refused() {
+        for query in ["attribute=+", "property==1", "attribute=$superuser"] {
+            let parsed = query.parse::<ClientFilter>();
+            assert!(matches!(parsed, Err(InvalidFilter::Name(_))), "{query}");
+        }
     }
 
     #[test]

@@ -147,7 +147,10 @@ impl SessionTerms {
     ) -> Option<LoginStatus> {
         let (used, user) = (client.listener.as_ref()?, client.user.as_deref());
         let (all, login) = (self.policies.iter(), Login::decode(client.login));
-        let password = client.password_version.map(PasswordVersion);
+        // A stored version is only for display: this node may not know that password yet, or the client may be resuming
+        // the session with a newer one.
+        let password = client.password_version.filter(|_| !client.is_restored());
+        let password = password.map(PasswordVersion);
         let best = |is_responsible: &dyn Fn(&Arc<str>, &AccessPolicy) -> bool| {
             let policies = all.clone().filter(|(name, it)| is_responsible(name, it));
             let judged = policies.map(|(_, policy)| {

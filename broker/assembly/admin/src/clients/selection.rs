@@ -6,8 +6,9 @@ use dunlin_api::ErrorCode;
 use dunlin_api::clients::{Clients, LIST, Preview, STATE, USES_OLD_PASSWORD};
 use dunlin_api::parameter::{LIMIT, NODE};
 use dunlin_connection::{ClientFilter, FilterScan};
-use dunlin_router::{EventDetails, Listing, ScannedSession, Session};
+use dunlin_router::{Listing, ScannedSession, Session};
 
+use super::labels;
 use super::users::Users;
 use crate::call::Call;
 use crate::context::Admin;
@@ -146,7 +147,7 @@ pub fn check_for_list(call: &Call) -> Answer<()> {
     if !filter.is_known_to_release_0_5() || call.text(USES_OLD_PASSWORD.name).is_some() {
         check_all_nodes_updated(call)?;
     }
-    check_properties(&call.admin, &filter)
+    labels::check(&call.admin, &filter)
 }
 
 /// Refuses a filter for a bulk action or a ban if it can't work. The filter may be empty.
@@ -156,16 +157,8 @@ pub fn check_for_action(call: &Call, filter: &ClientFilter) -> Answer<()> {
             "address: must be an IP address, its beginning up to a dot or colon, or a range such as 10.0.0.0/8",
         ));
     }
-    check_properties(&call.admin, filter)?;
+    labels::check(&call.admin, filter)?;
     check_all_nodes_updated(call)
-}
-
-/// Returns a property of a filter that no client can have, because `presence.properties` doesn't select it.
-pub fn unselected_property<'f>(admin: &Admin, filter: &'f ClientFilter) -> Option<&'f str> {
-    let running = admin.config.running();
-    let selected = &running.current.config.presence.properties;
-    let mut names = filter.properties().iter().map(|it| it.name.as_str());
-    names.find(|name| !EventDetails::selects(selected, name))
 }
 
 /// Returns whether a call only concerns the node that handles it.
@@ -233,15 +226,6 @@ fn check_all_nodes_updated(call: &Call) -> Answer<()> {
     }
     let what = "nodes of release 0.5.0 cannot apply this filter: update all nodes first";
     Err(reply::error(ErrorCode::Unavailable, what))
-}
-
-fn check_properties(admin: &Admin, filter: &ClientFilter) -> Answer<()> {
-    match unselected_property(admin, filter) {
-        Some(name) => Err(reply::bad_request(&format!(
-            "property: the broker doesn't keep {name:?}; add it to presence.properties, which applies to later logins"
-        ))),
-        None => Ok(()),
-    }
 }
 
 #[cfg(test)]

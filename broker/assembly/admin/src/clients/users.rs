@@ -100,8 +100,12 @@ impl Users {
 
     /// Returns whether a client has logged in with the old password of a managed user.
     pub fn uses_old_password(&self, client: ClientView<'_>) -> bool {
-        let (Some(name), Some(version)) = (managed_user(client), client.password_version) else {
+        let Some(name) = managed_user(client) else {
             return false;
+        };
+        // Release 0.5.0 has not stored the version of the password. Only restored clients lack an MQTT version.
+        let Some(version) = client.password_version else {
+            return client.version.is_none() && self.catalog.uses_old_password(name);
         };
         match &self.with_old_password {
             Some(users) => users.contains((name, version)),

@@ -36,8 +36,8 @@ pub struct ClientInfo {
     pub is_local: bool,
     /// Source of the client's login: an encoded `dunlin_auth::Login`, which has 28 bits. 0 if unknown.
     pub login: u32,
-    /// Version of the password with which the client has logged in: a `dunlin_auth::PasswordVersion`. It is not stored,
-    /// and doesn't move with an offline session.
+    /// Version of the password with which the client has logged in: a `dunlin_auth::PasswordVersion`. Only that of a
+    /// managed user is stored, and moves with an offline session.
     pub password_version: Option<NonZeroU32>,
     /// Serial number of the client's certificate: a `dunlin_net::CertificateSerial`. Its type is hidden, because the
     /// router doesn't depend on that crate. It is not stored, and doesn't move with an offline session.
@@ -317,6 +317,11 @@ pub struct StreamBacklog {
 }
 
 impl ClientInfo {
+    /// Returns whether the client has not connected since its session came from the store or from another node.
+    pub fn is_restored(&self) -> bool {
+        self.version.is_none()
+    }
+
     /// Returns the address of the client; `None` for a unix socket.
     pub fn address(&self) -> Option<SocketAddr> {
         self.address.map(SocketAddr::from)
