@@ -64,6 +64,10 @@ fn properties_follow_the_last_login_and_outlast_a_restart() {
     assert_eq!(ids(&daemon, "property=fw=1.3"), json!(["cp-1", "cp-2"]));
     let (_, table) = dunlin(&daemon, &["clients", "--property", "fw=1.2"]);
     assert!(table.contains("gate") && !table.contains("cp-"), "{table}");
+    for (limit, is_incomplete) in [("2", true), ("100", false)] {
+        let (_, json) = dunlin(&daemon, &["clients", "--json", "--limit", limit]);
+        assert_eq!(json.contains("is incomplete"), is_incomplete, "{json}");
+    }
     assert!(dunlin(&daemon, &["client", "gate"]).1.contains("fw=1.2"));
 }
 

@@ -252,6 +252,24 @@ fn many_users_are_deleted_in_one_change_that_can_be_repeated() {
 }
 
 #[test]
+fn a_json_list_has_all_pages_and_can_be_deleted() {
+    let daemon = Daemon::with("");
+    let names = Vec::from_iter((0..1_200).map(|number| format!("pump-{number}")));
+    import_generated(&daemon, &Vec::from_iter(names.iter().map(String::as_str)));
+    daemon.write("page.json", &users(&daemon, "list --json --limit 1100"));
+    expect_errors(&daemon, "delete --file page.json --yes", &["only a part"]);
+
+    daemon.write("all.json", &users(&daemon, "list --json"));
+    let output = command(&daemon, "delete --file all.json --yes").output();
+    let output = output.expect("it runs");
+    assert!(
+        output.stdout.starts_with(b"1200 users deleted"),
+        "{output:?}"
+    );
+    assert!(!String::from_utf8_lossy(&output.stderr).contains("Warning"));
+}
+
+#[test]
 fn the_command_deletes_many_users_only_after_a_confirmation() {
     let daemon = Daemon::with("");
     import_generated(&daemon, &["ada", "bob", "cy", "dee", "eve"]);

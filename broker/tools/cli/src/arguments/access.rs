@@ -107,11 +107,22 @@ pub struct ListOptions {
     /// Only entries with this text in their user name or topic
     #[arg(long, value_name = "TEXT")]
     pub search: Option<String>,
-    /// Maximum number of entries to list
-    #[arg(long, default_value_t = 1000, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
-    pub limit: u32,
+    /// Maximum number of entries to list [default: 1000, or all with --json]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    pub limit: Option<u32>,
     #[command(flatten)]
     pub api: ApiOptions,
+}
+
+impl ListOptions {
+    /// Returns the maximum number of entries. Programs get all, because only a table has a footer about the rest.
+    pub fn max_entries(&self) -> usize {
+        match self.limit {
+            Some(limit) => limit as usize,
+            None if self.api.json => usize::MAX,
+            None => 1_000,
+        }
+    }
 }
 
 /// Conditions of `dunlin users list`.

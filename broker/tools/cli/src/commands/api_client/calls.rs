@@ -217,8 +217,11 @@ impl<R: DeserializeOwned> Answer<R> {
         parse(&self.json)
     }
 
-    /// Prints the response with [`show`].
+    /// Prints the response with [`show`]. Warns if it is only a page of a list, which JSON shows in no footer.
     pub fn show(&self, options: &ApiOptions, describe: impl FnOnce(R) -> String) -> Result<()> {
+        if options.json && self.json["next"].is_string() {
+            eprintln!("Warning: the list is incomplete; use --limit to show more");
+        }
         show(options, &self.json, describe)
     }
 }

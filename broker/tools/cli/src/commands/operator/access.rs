@@ -23,7 +23,7 @@ pub fn acl(command: &AclCommand) -> Result<()> {
                 .request()
                 .with_optional("search", options.search.as_ref());
             let api = ApiClient::new(&options.api)?;
-            let answer = api.pages(&request, "rules", options.limit as usize)?;
+            let answer = api.pages(&request, "rules", options.max_entries())?;
             answer.show(&options.api, rule_table)
         }
         AclCommand::Add {

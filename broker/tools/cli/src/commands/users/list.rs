@@ -32,7 +32,7 @@ pub fn list(filter: &UserFilter, options: &ListOptions) -> Result<()> {
         .with_each(ATTRIBUTE.name, &filter.attribute)
         .with_flag(USES_OLD_PASSWORD.name, filter.uses_old_password);
     for_each_part(
-        options.limit as usize,
+        options.max_entries(),
         |after, size| Ok(api.pages_after(&request, "users", size, after)?.json),
         |part| {
             if options.api.json {

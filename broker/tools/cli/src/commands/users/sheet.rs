@@ -90,33 +90,36 @@ impl Sheet {
     /// Like [`parse`](Self::parse), but reads only the names, and also takes a list of them without a header.
     ///
     /// # Errors
-    /// The file is no list or table of users, or has too many rows or columns.
+    /// The file is no list or table of users, is only a page of a list, or has too many rows or columns.
     pub fn parse_names(text: &str) -> Result<Sheet> {
         Sheet::parse_for(Purpose::Names, text, None)
     }
 
     fn parse_for(purpose: Purpose, text: &str, algorithm: Option<Algorithm>) -> Result<Sheet> {
-        let needed = |header: Header| match purpose {
-            Purpose::Import => header,
-            Purpose::Names => header.only_names(),
-        };
         // DOS programs end text files with Ctrl-Z (U+001A).
         let text = text.trim_end_matches('\u{1A}');
         let mut notes = Vec::new();
         if json::is_json(text) {
             let table = json::parse(text)?;
-            notes.extend(
-                ignored_columns(&table.header)
-                    .map(|(_, name)| format!("ignoring the field {name:?}")),
-            );
-            let header = needed(table.header);
+            let mut header = table.header;
+            match purpose {
+                Purpose::Import => {
+                    let ignored = ignored_columns(&header);
+                    notes.extend(ignored.map(|(_, name)| format!("ignoring the field {name:?}")));
+                }
+                Purpose::Names if json::has_next_page(text) => bail!(
+                    "is only a part of a list, because it has a `next`; write it with `dunlin users list --json` and \
+                     without --limit, or delete that field"
+                ),
+                Purpose::Names => header = header.only_names(),
+            }
             return Sheet::read(header, table.records, table.places, notes, algorithm);
         }
         let list = match purpose {
             Purpose::Import => None,
             Purpose::Names => Header::of_list(text),
         };
-        let (header, separator) = list.map_or_else(|| Header::find(text), Ok)?;
+        let (mut header, separator) = list.map_or_else(|| Header::find(text), Ok)?;
         let line = header.record.line;
         if has_too_many_rows(text, separator, line) {
             return Err(too_many_rows());
@@ -126,10 +129,17 @@ impl Sheet {
                 "ignoring the lines above the header in line {line}"
             ));
         }
-        let ignored = ignored_columns(&header);
-        notes.extend(ignored.map(|(number, name)| format!("ignoring column {number} ({name:?})")));
+        match purpose {
+            Purpose::Import => {
+                let ignored = ignored_columns(&header);
+                notes.extend(
+                    ignored.map(|(number, name)| format!("ignoring column {number} ({name:?})")),
+                );
+            }
+            Purpose::Names => header = header.only_names(),
+        }
         Sheet::read(
-            needed(header),
+            header,
             Records::new(text, separator).map(Ok),
             Places::Cells,
             notes,

@@ -128,6 +128,11 @@ pub fn parse(text: &str) -> Result<Table<'_>> {
     })
 }
 
+/// Returns whether a text is a page of a list of users, and not the last one.
+pub fn has_next_page(text: &str) -> bool {
+    field(text, "next").is_some_and(|next| next != "null") && field(text, "users").is_some()
+}
+
 fn parse_user(text: &str) -> serde_json::Result<Map<String, Value>> {
     serde_json::from_str(text)
 }
@@ -153,15 +158,17 @@ fn entries(text: &str) -> Result<Vec<&str>> {
 
 /// Returns the text after the opening bracket of an array, which is either `value` or its field `users`.
 fn user_array(value: &str) -> Option<&str> {
-    let Some(object) = value.strip_prefix('{') else {
-        return value.strip_prefix('[');
-    };
-    let mut members = values(object);
+    field(value, "users").unwrap_or(value).strip_prefix('[')
+}
+
+/// Returns the text of a field, if `object` begins with an object that has it.
+fn field<'a>(object: &'a str, wanted: &str) -> Option<&'a str> {
+    let mut members = values(object.trim_start().strip_prefix('{')?);
     loop {
         let name = members.next()?;
         let value = members.next()?;
-        if name == "\"users\"" {
-            return value.strip_prefix('[');
+        if name.trim_matches('"') == wanted {
+            return Some(value);
         }
     }
 }

@@ -222,6 +222,19 @@ fn names_to_delete_come_from_a_list_or_any_file_of_users() {
     }
 }
 
+#[test]
+fn names_to_delete_may_have_other_fields_but_no_next_page() {
+    let page = |next: &str| {
+        format!(r#" {{"users": [{{"name": "a", "managed": true, "next": 1}}], "next": {next}}}"#)
+    };
+    for text in [page("null"), "name,site\na,west".into()] {
+        let sheet = Sheet::parse_names(&text).expect("names");
+        assert_eq!((sheet.rows.len(), sheet.notes.len()), (1, 0), "{text}");
+    }
+    let error = Sheet::parse_names(&page("\"a\"")).err().expect("an error");
+    assert!(error.to_string().contains("only a part"), "{error}");
+}
+
 proptest! {
     #[test]
     fn exported_names_are_no_formulas_and_return_unchanged(name in "([-=+@＝'\",; é#\u{FEFF}]|1E\\+1|name|hash|NULL){1,5}") {
