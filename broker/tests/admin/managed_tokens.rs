@@ -226,9 +226,19 @@ fn a_token_in_a_file_changes_with_a_reload() {
     assert_eq!(status(&broker, "short", "GET me"), 401);
     assert_eq!(status(&broker, old, "GET me"), 200);
 
-    broker.write("token", new);
+    broker.write("token", &format!("{new}\n{old}\n"));
+    expect_error(&broker, "reload", "more than one line");
+    let line = format!("clients --admin-token {old}\n{new}");
+    expect_error(&broker, &line, "more than one line");
+
+    broker.write("token", &format!(" {new} \t\n"));
     succeed(&broker, "POST", "reload", &Value::Null);
     assert_eq!(status(&broker, old, "GET me"), 401);
     assert_eq!(status(&broker, new, "GET me"), 200);
+    expect_output(
+        &broker,
+        &format!("clients --admin-token \t{new}\t\n"),
+        "CLIENT",
+    );
     expect_hidden(&broker, new);
 }

@@ -44,7 +44,7 @@ impl AdminConfig {
     /// Reads the tokens in files and variables. Adding the managed settings to a configuration doesn't.
     ///
     /// # Errors
-    /// A token cannot be read, is too short, or is used twice.
+    /// A token cannot be read, is invalid, or is used twice.
     pub fn check_token_files(&self) -> Result<(), InvalidConfig> {
         let origins = BTreeMap::new();
         let mut checker = Checker::new(&origins, FileChecks::Required);
@@ -157,7 +157,16 @@ mod tests {
         };
         assert_eq!(check("fedcba9876543210\n"), Ok(()));
         assert!(check("\n").unwrap_err().contains("is too short"));
-        assert!(check("0123456789abcdef\n").unwrap_err().contains("is also"));
+        for (content, cause) in [
+            ("0123456789abcdef\n", "is also"),
+            ("\n 0123456789abcdef \t\r\n\n", "is also"),
+            ("# for CI\nfedcba9876543210\n", "more than one line"),
+            ("fedcba9876543210 # for CI\n", "a comment"),
+            ("fedcba9876543210\u{7F}", "control character"),
+        ] {
+            let error = check(content).unwrap_err();
+            assert!(error.contains(cause), "{content:?}: {error}");
+        }
     }
 
     #[test]

@@ -57,6 +57,12 @@ pub enum TokenSecret {
 pub enum TokenError {
     #[error("is too short; use at least {MIN_TOKEN_BYTES} characters")]
     TooShort,
+    #[error("has more than one line; keep only the token, without comments")]
+    SeveralLines,
+    #[error("has a control character, which no HTTP header can contain; delete it")]
+    ControlCharacter,
+    #[error("has a comment that begins with #; keep only the token")]
+    Comment,
     #[error(transparent)]
     Unavailable(#[from] SecretError),
 }
@@ -74,10 +80,10 @@ impl AdminToken {
         self.role == AdminRole::Admin && !is_limited && !is_hashed
     }
 
-    /// Returns the token itself, unless it is only a digest or cannot be read.
+    /// Returns the token without outer white space, unless it is only a digest or cannot be read.
     pub fn secret(&self) -> Option<Secret> {
         match self.token.as_ref()? {
-            TokenSecret::Source(source) => source.resolve().ok(),
+            TokenSecret::Source(source) => read_trimmed(source).ok(),
             TokenSecret::Hashed(_) => None,
         }
     }
@@ -128,13 +134,30 @@ impl AdminToken {
 }
 
 impl TokenSecret {
+    /// Checks that an HTTP header can contain a token.
+    ///
+    /// # Errors
+    /// The token has a line break or another control character.
+    pub fn check_characters(token: &str) -> Result<(), TokenError> {
+        if token.contains(['\r', '\n']) {
+            Err(TokenError::SeveralLines)
+        } else if token
+            .bytes()
+            .any(|byte| byte.is_ascii_control() && byte != b'\t')
+        {
+            Err(TokenError::ControlCharacter)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Returns the token with the text of its file or variable.
     ///
     /// # Errors
-    /// The token cannot be read.
-    pub fn resolved(&self) -> Result<Self, SecretError> {
+    /// The token cannot be read or sent.
+    pub fn resolved(&self) -> Result<Self, TokenError> {
         match self {
-            Self::Source(source) => source.resolve().map(Self::from),
+            Self::Source(source) => read_checked(source).map(Self::from),
             Self::Hashed(digest) => Ok(Self::Hashed(*digest)),
         }
     }
@@ -142,10 +165,10 @@ impl TokenSecret {
     /// Returns the digest by which requests are matched. Reads the file or variable, if there is one.
     ///
     /// # Errors
-    /// The token cannot be read, or is too short.
+    /// The token cannot be read or sent, or is too short.
     pub fn digest(&self) -> Result<Sha256Digest, TokenError> {
         let secret = match self {
-            Self::Source(source) => source.resolve()?,
+            Self::Source(source) => read_checked(source)?,
             Self::Hashed(digest) => return Ok(*digest),
         };
         if secret.reveal().len() < MIN_TOKEN_BYTES {
@@ -202,6 +225,22 @@ impl Setting for TokenSecret {
             Self::Hashed(digest) => Some(Value::Secret(Secret::new(format!("{SHA256}:{digest}")))),
         }
     }
+}
+
+/// Reads a token without its outer white space, which HTTP removes from headers.
+fn read_trimmed(source: &SecretSource) -> Result<Secret, SecretError> {
+    Ok(Secret::new(source.resolve()?.reveal().trim()))
+}
+
+fn read_checked(source: &SecretSource) -> Result<Secret, TokenError> {
+    let secret = read_trimmed(source)?;
+    let text = secret.reveal();
+    TokenSecret::check_characters(text)?;
+    // Only in a file, nothing marks the end of the token.
+    if source.file().is_some() && (text.contains(" #") || text.contains("\t#")) {
+        return Err(TokenError::Comment);
+    }
+    Ok(secret)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_api::ErrorCode;
+use dunlin_config::TokenSecret;
 use dunlin_http_client::http::StatusCode;
 use dunlin_http_client::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use serde_json::Value;
@@ -18,7 +19,7 @@ use crate::commands::api_liveness::Liveness;
 use crate::commands::api_lookup::{BrokerLookup, find_broker};
 use crate::commands::credentials::Credentials;
 use crate::commands::response_body::ResponseBody;
-use crate::error::{Error, Result, format_err};
+use crate::error::{Context, Error, Result, format_err};
 
 /// Maximum size of a response in bytes.
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -157,8 +158,7 @@ impl ApiClient {
         let mut request = self.endpoint.request(method, path)?;
         request = request.header(CONTENT_TYPE, "application/json");
         if let Some(token) = token {
-            // A token from a file may end with a line break.
-            let token = token.trim_end_matches(['\r', '\n']);
+            TokenSecret::check_characters(token).context("admin token")?;
             // As text, only ASCII would be accepted.
             request = request.header(AUTHORIZATION, format!("Bearer {token}").into_bytes());
         }

@@ -36,6 +36,8 @@ pub fn find_broker(
 ) -> Result<(ApiEndpoint, Credentials)> {
     let token = options.admin_token.clone();
     let token = token.or_else(|| std::env::var("DUNLIN__ADMIN__TOKEN").ok());
+    // A token from a file may have outer white space, which the broker ignores too.
+    let token = token.map(|token| token.trim().to_owned());
     // Treats an empty environment variable like a missing one.
     let token = token.filter(|token| !token.is_empty());
     let cafile = options.admin_cafile.as_deref();
