@@ -223,6 +223,31 @@ fn attributes_are_changed_one_by_one_and_filter_the_list() {
 }
 
 #[test]
+fn an_import_without_passwords_changes_only_existing_users_and_keeps_their_passwords() {
+    let daemon = Daemon::with("");
+    succeed(&daemon, "POST", "users", &user("ada"));
+    let mut connected = log_in(&daemon, "ada");
+    daemon.write("a.csv", "name,attribute.fw\nada,2\nbob,2\n");
+    let error = "line 3, column 1 (name): the user is new and has no password";
+    expect_errors(&daemon, "import a.csv --replace", &[error]);
+    daemon.write("a.csv", "name,attribute.fw\nada,2\n");
+    expect_errors(&daemon, "import a.csv", &["add --replace"]);
+    let done = users(&daemon, "import a.csv --replace");
+    assert!(done.contains("1 given other attributes"), "{done}");
+
+    let records = json!({ "users": [{ "name": "ada", "expires_at": FUTURE }] });
+    assert_eq!(request(&daemon, "POST", IMPORT, &records).0, 409);
+    let done = succeed(&daemon, "POST", &format!("{IMPORT}?replace=true"), &records);
+    assert_eq!(json!([done["updated"], done["replaced"]]), json!([1, 0]));
+    let shown = get(&daemon, "users/ada");
+    assert_eq!(shown["attributes"], json!({ "fw": "2" }));
+    assert_eq!(shown["expires_at"], FUTURE);
+    connected.ping();
+    assert!(is_accepted(&daemon, "ada", &password_of("ada")));
+    assert!(!get(&daemon, "audit").to_string().contains("set password"));
+}
+
+#[test]
 fn many_users_are_deleted_in_one_change_that_can_be_repeated() {
     let daemon = Daemon::with("");
     succeed(&daemon, "POST", "users", &user("ada"));

@@ -112,7 +112,8 @@ pub struct UserRecord {
     /// User name.
     #[schemars(length(min = 1, max = 256))]
     pub name: String,
-    /// Hash as in a password file. Exports always have it.
+    /// Hash as in a password file. Exports always have it. Without this field and `generate`, the user must exist, and
+    /// keeps its password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 512))]
     pub password_hash: Option<String>,
@@ -184,6 +185,8 @@ responses! {
         /// Notes about rules that exist already for the imported names, and about unknown tenants.
         pub warnings: Vec<String>,
     } optional {
+        /// Names of the new users that have no password. The import fails because of them.
+        pub without_password: Option<Vec<String>>,
         /// Tenant that has a name in its `users`, for the imported names with and without `@TENANT`.
         pub listed_in: Option<BTreeMap<String, String>>,
         /// Tenants that have their own listener on this node, where their users log in without `@TENANT`.

@@ -74,8 +74,8 @@ pub enum Edit {
         rules: RuleRemoval,
     },
     ImportUsers {
-        /// Password hashes by user name.
-        users: BTreeMap<String, String>,
+        /// Password hashes by user name. A user without one must exist, and keeps its passwords.
+        users: BTreeMap<String, Option<String>>,
         /// Changes of the profiles of some of these users.
         profiles: BTreeMap<String, ProfileChange>,
         /// Whether existing users may get another hash or profile. Users that have both already stay as they are.
@@ -241,7 +241,7 @@ impl Edit {
                 let mut changes = Vec::new();
                 for (name, hash) in users {
                     let change = UserChange {
-                        hash: Some(hash),
+                        hash: hash.as_deref(),
                         keep_old: *keep_old,
                         profile: profiles.get(name),
                         ..UserChange::of(name)
@@ -355,8 +355,13 @@ fn imported_change<'a>(
 ) -> Result<Option<UserChange<'a>>, EditError> {
     let name = change.name;
     let stored = base.password_hash(name);
+    if stored.is_none() && change.hash.is_none() {
+        return Err(EditError::Invalid(format!(
+            "password_hash: set either this or `generate` for the new user {name:?}"
+        )));
+    }
     // A repeated import neither ends nor extends an overlap.
-    if stored == change.hash {
+    if change.hash.is_none() || stored == change.hash {
         change.hash = None;
         let is_kept = |profile: &ProfileChange| profile.keeps(&base.profile(name));
         if change.profile.is_none_or(is_kept) {

@@ -245,12 +245,13 @@ fn describe_overlap(time: Duration) -> String {
 /// Writes the names of the users that an import creates or changes to the audit log.
 fn audit_imported(
     base: &Catalog,
-    users: &BTreeMap<String, String>,
+    users: &BTreeMap<String, Option<String>>,
     profiles: &BTreeMap<String, ProfileChange>,
 ) {
     let changed = users
-        .keys()
-        .filter(|name| base.password_hash(name) != Some(&users[*name]));
+        .iter()
+        .filter(|(name, hash)| hash.is_some() && base.password_hash(name) != hash.as_deref())
+        .map(|(name, _)| name);
     let (replaced, created): (Vec<_>, Vec<_>) = changed.partition(|name| base.has_user(name));
     let updated = profiles
         .iter()

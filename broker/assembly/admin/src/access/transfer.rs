@@ -41,8 +41,8 @@ pub const BODY_LIMITS: BodyLimits = BodyLimits {
 /// Number of users that are validated before other tasks get their turn.
 const USERS_PER_TURN: usize = 500;
 
-/// Password hashes by user name.
-type Hashes = BTreeMap<String, String>;
+/// Password hashes by user name. A user without one keeps its passwords.
+type Hashes = BTreeMap<String, Option<String>>;
 
 /// Valid users of a request.
 #[derive(Default)]
@@ -54,7 +54,7 @@ struct Import {
     passwords: BTreeMap<String, String>,
     keep_old: Option<Duration>,
     superusers: Superusers,
-    /// Average size of a user in the catalog.
+    /// Average size in the catalog of the users with a hash, which are all that can be new.
     bytes_each: usize,
 }
 
@@ -183,14 +183,17 @@ async fn validate(call: &Call, scope: &Scope, records: UserRecords) -> Answer<Im
             (Some(hash), false) => {
                 passwords::check_given_hash(&call.caller, &hash)
                     .map_err(|what| invalid("password_hash", &what))?;
-                hash
+                Some(hash)
             }
             (None, true) => {
                 let generated = passwords::generate()?;
                 import.passwords.insert(name.clone(), generated.password);
-                generated.hash
+                Some(generated.hash)
             }
-            _ => return Err(invalid("password_hash", "set either this or `generate`")),
+            (None, false) => None,
+            (Some(_), true) => {
+                return Err(invalid("password_hash", "set either this or `generate`"));
+            }
         };
         let profile = ProfileChange {
             created_at: user.created_at,
@@ -200,7 +203,9 @@ async fn validate(call: &Call, scope: &Scope, records: UserRecords) -> Answer<Im
         profile
             .check()
             .map_err(|what| invalid("attributes", &what.to_string()))?;
-        total_bytes += stored_bytes(&name, &hash) + profile.stored_bytes(&name);
+        if let Some(hash) = &hash {
+            total_bytes += stored_bytes(&name, hash) + profile.stored_bytes(&name);
+        }
         if profile != ProfileChange::default() {
             import.profiles.insert(name.clone(), profile);
         }
@@ -208,7 +213,8 @@ async fn validate(call: &Call, scope: &Scope, records: UserRecords) -> Answer<Im
             return Err(invalid("name", "an earlier user has the same name"));
         }
     }
-    import.bytes_each = total_bytes.div_ceil(import.users.len().max(1));
+    let hashes = import.users.values().flatten().count();
+    import.bytes_each = total_bytes.div_ceil(hashes.max(1));
     Ok(import)
 }
 
@@ -327,17 +333,19 @@ fn plan(scope: &Scope, base: &Catalog, import: &Import) -> ImportPlan {
     for (name, hash) in &import.users {
         let is_kept = |profile: &ProfileChange| profile.keeps(&base.profile(name));
         let policies = scope.policies.iter().map(|(_, policy)| &**policy);
-        match (
-            base.password_hash(name),
-            password_file_overriding_user(policies, name),
-        ) {
-            (Some(stored), _)
-                if stored == hash && import.profiles.get(name).is_none_or(is_kept) =>
-            {
+        let stored = base.password_hash(name);
+        let keeps_password = hash.is_none() || hash.as_deref() == stored;
+        if hash.is_none() && stored.is_none() {
+            plan.without_password
+                .get_or_insert_default()
+                .push(name.clone());
+        }
+        match (stored, password_file_overriding_user(policies, name)) {
+            (Some(_), _) if keeps_password && import.profiles.get(name).is_none_or(is_kept) => {
                 plan.counts.unchanged += 1;
             }
-            (Some(stored), _) => {
-                updated += usize::from(stored == hash);
+            (Some(_), _) => {
+                updated += usize::from(keeps_password);
                 plan.existing.push(name.clone());
             }
             (None, None) => new.push(name),

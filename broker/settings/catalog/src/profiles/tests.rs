@@ -47,7 +47,7 @@ fn rotate(base: &Catalog, hash: &str, keep_ms: u64, now_ms: u64) -> Catalog {
 
 fn import(base: &Catalog, hash: &str, site: &str, may_replace: bool) -> Result<Catalog, EditError> {
     let edit = Edit::ImportUsers {
-        users: [("ada".into(), hash.into())].into(),
+        users: [("ada".into(), Some(hash.into()))].into(),
         profiles: [("ada".into(), attributes(&[("site", Some(site))]))].into(),
         may_replace,
         keep_old: Some(Duration::from_millis(100)),
@@ -190,6 +190,27 @@ fn a_repeated_import_changes_nothing() {
     let moved = import(&rotated, "B", "9", true).unwrap();
     assert_eq!(old(&moved), Some("105\t105,A"));
     assert_eq!(moved.profile("ada").attributes.get("site"), Some("9"));
+}
+
+#[test]
+fn an_import_without_a_password_changes_only_the_profile_of_an_existing_user() {
+    let edit = |may_replace| Edit::ImportUsers {
+        users: [("ada".into(), None)].into(),
+        profiles: [("ada".into(), attributes(&[("site", Some("9"))]))].into(),
+        may_replace,
+        keep_old: None,
+        superusers: Default::default(),
+        now_ms: 5,
+    };
+    let base = rotate(&with_ada(), "B", 100, 3);
+    let moved = edit(true).apply(&base).unwrap();
+    assert_eq!(moved.password_hash("ada"), Some("B"));
+    assert_eq!(old(&moved), old(&base));
+    assert_eq!(moved.profile("ada").attributes.get("site"), Some("9"));
+    let kept = edit(false).apply(&base);
+    assert!(matches!(kept, Err(EditError::Conflict(_))));
+    let new = edit(true).apply(&Catalog::default());
+    assert!(matches!(new, Err(EditError::Invalid(_))));
 }
 
 #[test]

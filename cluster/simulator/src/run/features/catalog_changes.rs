@@ -96,7 +96,9 @@ impl Object {
             ObjectKind::Import(count) => {
                 let names = (0..count).map(|index| format!("{}-{index}", self.name()));
                 let import = Edit::ImportUsers {
-                    users: names.map(|name| (name, PASSWORD_HASH.into())).collect(),
+                    users: names
+                        .map(|name| (name, Some(PASSWORD_HASH.into())))
+                        .collect(),
                     profiles: Default::default(),
                     may_replace: false,
                     keep_old: None,

@@ -197,8 +197,10 @@ pub fn describe_hashing_time(rows: &[Row]) -> Option<String> {
 
 /// Says how to continue an import that has failed in the middle. Only hashes are the same in each attempt.
 fn advice_after_failure(options: &UserImportOptions, rows: &[Row]) -> String {
-    let has_only_hashes = rows.iter().all(|row| matches!(row.secret, Secret::Hash(_)));
-    let mut text = String::from(if has_only_hashes || options.skip_existing {
+    let generates =
+        options.generation.generate && rows.iter().any(|row| row.secret == Secret::Missing);
+    let is_repeatable = !generates && count_passwords(rows) == 0;
+    let mut text = String::from(if is_repeatable || options.skip_existing {
         "Run the same command again to continue."
     } else if options.replace {
         "Run the same command again to set all passwords."
@@ -208,7 +210,7 @@ fn advice_after_failure(options: &UserImportOptions, rows: &[Row]) -> String {
     if options.change.if_version.is_some() {
         text += " Leave out --if-version.";
     }
-    if rows.iter().any(|row| row.secret == Secret::Missing) {
+    if generates {
         text += " Keep the generated passwords, and write the next ones to another file. If a user is in both files, \
                  its later password is valid.";
     }
@@ -254,7 +256,7 @@ fn hash(secret: &mut Secret) -> Result<(), HashError> {
     Ok(())
 }
 
-/// Returns the body of an import request, and a CSV table of the random passwords that it has generated for all rows
+/// Returns the body of an import request, and a CSV table of the random passwords that it has generated for rows
 /// without a hash. The command also calls this to have the broker check the users before the slow hashing of their
 /// passwords. For that check, generated passwords stand in for the real ones.
 fn request_body<'a>(
@@ -263,17 +265,19 @@ fn request_body<'a>(
 ) -> Result<(UserRecords, Option<String>)> {
     let (mut users, mut passwords) = (Vec::new(), Vec::new());
     for row in rows {
-        let password_hash = if let Secret::Hash(hash) = &row.secret {
-            hash.clone()
-        } else {
-            let generated = generate_password()?;
-            passwords.push((&*row.name, generated.password));
-            generated.hash
+        let password_hash = match &row.secret {
+            Secret::Hash(hash) => Some(hash.clone()),
+            Secret::Missing if !options.generation.generate => None,
+            _ => {
+                let generated = generate_password()?;
+                passwords.push((&*row.name, generated.password));
+                Some(generated.hash)
+            }
         };
         let profile = row.profile.as_deref().cloned().unwrap_or_default();
         users.push(UserRecord {
             name: row.name.clone(),
-            password_hash: Some(password_hash),
+            password_hash,
             generate: false,
             attributes: profile.attributes,
             expires_at: profile.expires_at,
@@ -312,6 +316,7 @@ fn add_plan(sum: &mut ImportPlan, plan: ImportPlan) {
     sum.obstacle = sum.obstacle.take().or(plan.obstacle);
     sum.effects.extend(plan.effects);
     sum.warnings.extend(plan.warnings);
+    add_all(&mut sum.without_password, plan.without_password);
     add_all(&mut sum.listed_in, plan.listed_in);
     sum.tenants_with_listener = plan.tenants_with_listener;
 }

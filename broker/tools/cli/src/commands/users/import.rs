@@ -131,13 +131,6 @@ fn check(
     sheet: &mut Sheet,
 ) -> Result<ImportPlan> {
     let plan = compare_with_broker(batches, options, sheet);
-    let column = sheet.password_column();
-    for row in &sheet.rows {
-        if row.secret == Secret::Missing && !options.generation.generate {
-            let text = "the user has no password; enter a `password` or `password_hash`, or add --generate";
-            sheet.errors.add(row.line, column, text);
-        }
-    }
     let messages = sheet.errors.messages().into_iter();
     let file = options.file.display();
     let mut errors: Vec<_> = messages.map(|text| format!("{file}: {text}")).collect();
@@ -149,7 +142,8 @@ fn check(
     bail!("{}\nNo user was imported.", errors.join("\n"))
 }
 
-/// Adds an error to the sheet for each unknown tenant and existing user. `--skip-existing` removes such users instead.
+/// Adds an error to the sheet for each unknown tenant, existing user, and new user without a password.
+/// `--skip-existing` removes existing users instead.
 fn compare_with_broker(
     batches: &mut Batches<'_>,
     options: &UserImportOptions,
@@ -204,7 +198,18 @@ fn compare_with_broker(
             }
         }
     }
-    if let Some(obstacle) = &plan.obstacle {
+    if let Some(names) = &plan.without_password {
+        let names: HashSet<_> = names.iter().collect();
+        let column = sheet.password_column();
+        let text = if options.replace {
+            "the user is new and has no password; correct the name, or enter a `password` or `password_hash`"
+        } else {
+            "the user has no password; enter a `password` or `password_hash`, or add --generate"
+        };
+        for row in sheet.rows.iter().filter(|row| names.contains(&row.name)) {
+            sheet.errors.add(row.line, column, text);
+        }
+    } else if let Some(obstacle) = &plan.obstacle {
         bail!("{obstacle}");
     }
     Ok(plan)
