@@ -49,8 +49,10 @@ const ATTRIBUTES: &[&str] = &["attributes"];
 const EXPIRES_AT: &[&str] = &["expiresat", "expires"];
 const CREATED_AT: &[&str] = &["createdat"];
 const CHANGED_AT: &[&str] = &["changedat"];
-/// Beginnings of the heading of a column with one attribute, before its name.
-const ATTRIBUTE_PREFIXES: [&str; 2] = ["attribute.", "attributes."];
+/// First words of the heading of a column with one attribute.
+const ATTRIBUTE_WORDS: [&str; 2] = ["attribute", "attributes"];
+/// Characters that may stand between that word and the name of the attribute, besides spaces.
+const ATTRIBUTE_SEPARATORS: [char; 5] = ['.', '_', '-', ':', '/'];
 
 /// Row with the headings, and the meaning of its columns.
 pub struct Header {
@@ -261,12 +263,8 @@ fn filled_cells(row: &Record) -> usize {
 fn single_attributes(row: &Record) -> Result<BTreeMap<String, Column>> {
     let mut columns = BTreeMap::new();
     for (index, cell) in row.cells.iter().enumerate() {
-        let name = ATTRIBUTE_PREFIXES.iter().find_map(|prefix| {
-            let (start, name) = cell.text.trim().split_at_checked(prefix.len())?;
-            start.eq_ignore_ascii_case(prefix).then_some(name)
-        });
         let heading = Some("attribute");
-        if let Some(name) = name
+        if let Some(name) = attribute_name(&cell.text)
             && columns
                 .insert(name.to_owned(), Column { index, heading })
                 .is_some()
@@ -277,11 +275,26 @@ fn single_attributes(row: &Record) -> Result<BTreeMap<String, Column>> {
     Ok(columns)
 }
 
+/// Returns the name in a heading such as `attribute.NAME` or `Attribute NAME`, as it is written.
+fn attribute_name(heading: &str) -> Option<&str> {
+    ATTRIBUTE_WORDS.iter().find_map(|word| {
+        let (start, rest) = heading.trim().split_at_checked(word.len())?;
+        let name = rest.trim_start();
+        let name = name
+            .strip_prefix(ATTRIBUTE_SEPARATORS)
+            .map_or(name, str::trim_start);
+        let is_separated = name.len() < rest.len();
+        (start.eq_ignore_ascii_case(word) && is_separated && !name.is_empty()).then_some(name)
+    })
+}
+
 fn matching_columns(row: &Record, spellings: &[&str]) -> Vec<usize> {
     let matches = |index: &usize| {
-        let mut heading = row.cells[*index].text.to_lowercase();
+        let text = &row.cells[*index].text;
+        let mut heading = text.to_lowercase();
         heading.retain(char::is_alphanumeric);
-        spellings.contains(&&*heading)
+        // `attribute.s` is not `attributes`.
+        spellings.contains(&&*heading) && attribute_name(text).is_none()
     };
     (0..row.cells.len()).filter(matches).collect()
 }

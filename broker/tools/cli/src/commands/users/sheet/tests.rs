@@ -178,6 +178,25 @@ fn attributes_and_dates_come_from_columns_or_fields() {
 }
 
 #[test]
+fn the_name_of_an_attribute_follows_any_separator_and_keeps_its_case() {
+    for (heading, name) in [
+        ("Attribute.Site", Some("Site")),
+        ("Attribute Site", Some("Site")),
+        ("ATTRIBUTES_fw_version", Some("fw_version")),
+        ("attribute - site", Some("site")),
+        ("Attribute: site", Some("site")),
+        ("attribute._id", Some("_id")),
+        ("attribute.s", Some("s")),
+        ("attributed", None),
+    ] {
+        let sheet = Sheet::parse(&format!("name,{heading}\na,x"), None).expect("a table");
+        assert_eq!(sheet.errors.messages(), [""; 0], "{heading}");
+        let found = sheet.header.profile.single_attributes.keys().next();
+        assert_eq!(found.map(String::as_str), name, "{heading}");
+    }
+}
+
+#[test]
 fn an_unreadable_expiry_is_an_error_but_not_a_date_of_creation() {
     let text = "name,expires_at,created_at,attributes\na,1893456000,,\nb,,1.2.2020,\nc,,,fw=1\nd,,,{\"$x\":\"1\"}";
     let sheet = Sheet::parse(text, None).expect("a table");
