@@ -76,7 +76,16 @@ fn a_token_is_shown_once_survives_a_crash_and_can_be_revoked() {
         assert_eq!(send(&broker, token, "POST publish", &body).0, expected);
     }
     expect_output(&broker, "tokens delete backend", "Revoked");
-    assert_eq!(status(&broker, token, "GET me"), 401);
+    let (status, answer) = send(&broker, token, "GET me", &Value::Null);
+    assert!(
+        status == 401 && answer.to_string().contains("revoked"),
+        "{answer}"
+    );
+    expect_error(
+        &broker,
+        &format!("clients --admin-token {token}"),
+        "revoked",
+    );
     expect_error(&broker, "tokens delete admin", "no managed token");
 }
 

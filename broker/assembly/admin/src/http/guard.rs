@@ -111,8 +111,9 @@ impl Refusal {
     pub fn reply(self) -> Reply {
         let what = match &self {
             Refusal::Token => "an admin token is required (Authorization: Bearer TOKEN); `dunlin dashboard` on this \
-                 broker's machine prints a login link. A token that a node has created works only on that \
-                 node; for one that works on all, set the same admin.token on each".into(),
+                 broker's machine prints a login link. A token that was sent may have been revoked or replaced, or \
+                 is the one that another node has created for itself; for one that works on all, run `dunlin tokens \
+                 add`, or set the same admin.token on each".into(),
             other => other.to_string(),
         };
         let mut reply = reply::error(self.code(), &what);

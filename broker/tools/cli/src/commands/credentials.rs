@@ -46,8 +46,9 @@ impl Credentials {
                 );
             }
             bail!(
-                "the broker at {address} rejected the admin token. It may have been replaced, or a node has created \
-                 it: such a token works only on that node; for one that works on all, set the same admin.token on each"
+                "the broker at {address} rejected the admin token. It may have been revoked or replaced: see `dunlin \
+                 tokens list`. Or it is the one that another node has created for itself; for one that works on all, \
+                 run `dunlin tokens add`, or set the same admin.token on each"
             );
         }
         self.rejected.borrow_mut().extend(sent);
