@@ -211,11 +211,11 @@ fn hashes_need_the_role_admin() {
 }
 
 #[test]
-fn generated_passwords_are_only_set_after_they_are_written() {
+fn generated_passwords_are_not_lost_silently_or_shown_after_a_refusal() {
     let daemon = Daemon::with("");
     let old = users(&daemon, "add ada --generate");
     daemon.write("a.csv", "name\nada\n");
-    for arguments in ["passwd ada --generate", "import a.csv --generate --replace"] {
+    let fail_to_write = |arguments: &str, expected: &str| {
         let full = fs::File::create("/dev/full").expect("a device");
         let output = command(&daemon, arguments)
             .stdout(full)
@@ -223,8 +223,16 @@ fn generated_passwords_are_only_set_after_they_are_written() {
             .expect("it runs");
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(
-            !output.status.success() && error.contains("nothing was changed"),
+            !output.status.success() && error.contains(expected),
             "{error}"
+        );
+    };
+    fail_to_write("import a.csv --generate --replace", "nothing was changed");
+    for arguments in ["add ada --generate", "passwd bob --generate"] {
+        let output = command(&daemon, arguments).output().expect("it runs");
+        assert!(
+            !output.status.success() && output.stdout.is_empty(),
+            "{output:?}"
         );
     }
     assert!(is_accepted(&daemon, "ada", old.trim_end()));
@@ -241,6 +249,7 @@ fn generated_passwords_are_only_set_after_they_are_written() {
         read_private(&daemon, "new").trim_end()
     ));
     assert!(!is_accepted(&daemon, "ada", old.trim_end()));
+    fail_to_write("passwd ada --generate", "Set another");
 }
 
 #[test]

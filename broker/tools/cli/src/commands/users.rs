@@ -120,15 +120,14 @@ fn set_password<R>(
     let api = ApiClient::new(&change.api)?;
     // This request detects a wrong address or token before the generated password is written.
     api.ask(STATUS)?;
-    // Unlike a password that the broker generates, this one is saved before it takes effect.
+    // Unlike a password that the broker generates, this one is known even if the response is lost.
     let generated = generate_password()?;
     let request = request(NewPassword {
         password_hash: Some(generated.hash.into()),
         ..NewPassword::default()
     });
     let commit = || api.change(if_version(change, request));
-    let answer =
-        output.save_passwords_then_apply_change(&format!("{}\n", generated.password), commit)?;
+    let answer = output.set_one_password(&format!("{}\n", generated.password), commit)?;
     output.report(&describe_change(change, answer.json, done)?)
 }
 

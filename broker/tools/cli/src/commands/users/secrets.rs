@@ -9,7 +9,7 @@ use dunlin_os::{directory, private};
 
 use crate::commands::api_client::ChangeError;
 use crate::commands::output::print;
-use crate::error::{Context, Result, bail, format_err};
+use crate::error::{Context, Error, Result, bail, format_err};
 
 /// New file that only its owner can read, or standard output.
 pub struct SecretOutput<'a> {
@@ -74,7 +74,34 @@ impl<'a> SecretOutput<'a> {
     ) -> Result<T> {
         self.write(passwords)
             .map_err(|error| format_err!("{error}; nothing was changed"))?;
-        change().map_err(|error| match error {
+        change().map_err(|error| self.handle_failure(error))
+    }
+
+    /// Makes the `change` that sets one generated password. A file gets the password first, and is removed after a refusal.
+    /// Standard output can't be taken back, so it only gets a password that is valid or may be.
+    ///
+    /// # Errors
+    /// Writing or the change has failed. The error says whether the password may be valid.
+    pub fn set_one_password<T>(
+        &self,
+        password: &str,
+        change: impl FnOnce() -> Result<T, ChangeError>,
+    ) -> Result<T> {
+        if self.file.is_some() {
+            return self.save_passwords_then_apply_change(password, change);
+        }
+        let outcome = change();
+        if !matches!(outcome, Err(ChangeError::Refused(_))) {
+            self.write(password).map_err(|error| {
+                format_err!("{error}\nThe user may have the password that was lost. Set another with `dunlin users passwd`.")
+            })?;
+        }
+        outcome.map_err(|error| self.handle_failure(error))
+    }
+
+    /// Removes the file of a refused change. Returns an error that says whether the passwords may be valid.
+    fn handle_failure(&self, error: ChangeError) -> Error {
+        match error {
             ChangeError::Refused(error) => {
                 self.discard();
                 format_err!("{error}\nNo generated password was set.")
@@ -82,7 +109,7 @@ impl<'a> SecretOutput<'a> {
             ChangeError::Unconfirmed(error) => format_err!(
                 "{error}\nKeep the generated passwords, because the broker may have set them. Try to log in with one."
             ),
-        })
+        }
     }
 
     /// Prints the result of a command, on standard error if the secrets are on standard output.
