@@ -104,6 +104,11 @@ fn invalid_tokens_are_refused() {
         let (status, answer) = request(&broker, "POST", "tokens", &body);
         assert_eq!(status, expected, "{body}: {answer}");
     }
+    // JSON Schema counts this number as an integer.
+    create(
+        &broker,
+        &json!({ "name": "a", "role": "read", "expires_at": 4e12 }),
+    );
 }
 
 #[test]

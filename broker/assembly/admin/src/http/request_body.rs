@@ -75,8 +75,12 @@ impl BodyLimits {
     }
 }
 
-/// Parses a JSON body. An invalid one results in an error response.
+/// Parses a body, which must be a JSON object. An invalid one results in an error response.
 pub fn parse_json<B: DeserializeOwned>(body: &[u8]) -> Answer<B> {
+    // Serde would also read a struct from an array of its fields.
+    if !body.trim_ascii_start().starts_with(b"{") {
+        return Err(reply::bad_request("the request body must be a JSON object"));
+    }
     serde_json::from_slice(body).map_err(|error| reply::bad_request(&error.to_string()))
 }
 
@@ -139,7 +143,18 @@ fn too_large(limit: usize, unit: &str) -> Reply {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_api::access::UserChanges;
+
     use super::*;
+
+    #[test]
+    fn a_body_is_an_object_even_if_all_fields_are_optional() {
+        let is_valid = |body: &str| parse_json::<UserChanges>(body.as_bytes()).is_ok();
+        assert!(is_valid("\r\n {}"));
+        for body in ["[]", " [{}]", "null", ""] {
+            assert!(!is_valid(body), "{body}");
+        }
+    }
 
     #[test]
     fn values_and_objects_are_counted_outside_of_strings() {
