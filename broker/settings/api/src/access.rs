@@ -140,6 +140,7 @@ pub struct NewUser {
     pub generate: bool,
     /// Texts by name that describe the user. Access rules and plugins don't see them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(title = "Attributes")]
     pub attributes: BTreeMap<String, String>,
     /// Time from which the user can't log in, in milliseconds since 1970.
     #[serde(
@@ -182,6 +183,7 @@ pub struct NewPassword {
 pub struct UserChanges {
     /// Attributes to set. Null removes one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(title = "Attributes")]
     pub attributes: BTreeMap<String, Option<String>>,
     /// Time from which the user can't log in, in milliseconds since 1970; null for never.
     #[serde(

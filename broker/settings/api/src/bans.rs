@@ -33,12 +33,12 @@ pub const ADD_MATCHING: Operation<BanTerms, BanSet> = Operation::post(
 .or_question::<Preview>()
 .audit_request_fields(&["seconds", "reason"]);
 
-pub const LIFT: Operation<(), Told> =
+pub const LIFT: Operation<(), BanLifted> =
     Operation::delete("delete_ban", "bans/{kind}/{value}", "Lift a ban")
         .open_to_tenants()
         .parameters(&[AUTOMATIC, PATTERN]);
 
-pub const LIFT_MATCHING: Operation<(), Told> = Operation::delete(
+pub const LIFT_MATCHING: Operation<(), BanLifted> = Operation::delete(
     "unban_clients",
     "bans/matching",
     "Lift the ban with exactly this filter",
@@ -165,7 +165,7 @@ responses! {
     }
 
     /// Response to lifting a ban, which lists the nodes that have not been told of the change yet.
-    pub struct Told {
+    pub struct BanLifted {
         /// Nodes that didn't reply. They fetch the change later.
         pub missing: Vec<String>,
     } optional {

@@ -32,7 +32,7 @@ pub const RESUME: Operation<(), Nothing> = Operation::post(
 pub const STATUS: Operation<(), Cluster> =
     Operation::get("get_cluster", "cluster", "State and members of the cluster");
 
-pub const CREATE_TOKEN: Operation<(), Token> = Operation::post(
+pub const CREATE_TOKEN: Operation<(), JoinToken> = Operation::post(
     "create_join_token",
     "cluster/token",
     "Create a token that lets nodes join within a day",
@@ -335,7 +335,7 @@ responses! {
     }
 
     /// Join token.
-    pub struct Token {
+    pub struct JoinToken {
         /// Value for `cluster.token`.
         pub token: String,
     }

@@ -151,7 +151,7 @@ pub struct Publish {
 /// User Property of a message to publish.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(inline)]
+#[schemars(inline, title = "UserProperty")]
 pub struct RequestProperty {
     /// Name, which may occur several times. Names that start with `dunlin-` are reserved.
     #[schemars(pattern(NO_CONTROLS))]

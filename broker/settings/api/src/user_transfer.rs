@@ -122,6 +122,7 @@ pub struct UserRecord {
     pub generate: bool,
     /// All attributes of the user. Without this field, an existing user keeps its attributes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(title = "Attributes")]
     pub attributes: Option<BTreeMap<String, String>>,
     /// Time from which the user can't log in, in milliseconds since 1970; null for never. Without this field, an
     /// existing user keeps its expiry.

@@ -238,6 +238,24 @@ mod tests {
     }
 
     #[test]
+    fn models_have_names_that_say_what_they_are() {
+        let document = openapi();
+        for name in ["BanLifted", "JoinToken"] {
+            assert!(
+                document["components"]["schemas"][name].is_object(),
+                "{name}"
+            );
+        }
+        let fields = |path: &str| {
+            let body = &document["paths"][path]["post"]["requestBody"];
+            body["content"]["application/json"]["schema"]["properties"].clone()
+        };
+        assert_eq!(fields("/api/v1/users")["attributes"]["title"], "Attributes");
+        let property = &fields("/api/v1/publish")["user_properties"]["items"];
+        assert_eq!(property["title"], "UserProperty");
+    }
+
+    #[test]
     fn errors_have_a_code_with_a_status_and_a_meaning() {
         let document = openapi();
         let schemas = &document["components"]["schemas"];

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use dunlin_api::ErrorCode;
 use dunlin_api::bans::{
-    ADD, ADD_MATCHING, ALL, AUTOMATIC, BanSet, BanTerms, Bans, LIFT, MAX_REASON_CHARACTERS,
-    MAX_VALUE_CHARACTERS, PATTERN, Request, Told,
+    ADD, ADD_MATCHING, ALL, AUTOMATIC, BanLifted, BanSet, BanTerms, Bans, LIFT,
+    MAX_REASON_CHARACTERS, MAX_VALUE_CHARACTERS, PATTERN, Request,
 };
 use dunlin_api::clients::CONFIRM;
 use dunlin_catalog::{CommitError, shorten_author};
@@ -242,7 +242,7 @@ fn check_length(field: &str, text: &str, max_characters: usize) -> Answer<()> {
     Ok(())
 }
 
-pub async fn lift(call: &Call) -> Answer<Told> {
+pub async fn lift(call: &Call) -> Answer<BanLifted> {
     let kind = call.text("kind").unwrap_or_default();
     let value = call.text("value").unwrap_or_default();
     let conditions = filters::of_pattern(kind, value);
@@ -272,12 +272,12 @@ pub async fn lift(call: &Call) -> Answer<Told> {
     lifted
 }
 
-pub async fn lift_matching(call: &Call) -> Answer<Told> {
+pub async fn lift_matching(call: &Call) -> Answer<BanLifted> {
     let target = filters::target_for(call, selection::filter_of(call)?)?;
     lift_target(call, &target).await
 }
 
-async fn lift_target(call: &Call, target: &BanTarget) -> Answer<Told> {
+async fn lift_target(call: &Call, target: &BanTarget) -> Answer<BanLifted> {
     check_change(call, target).await?;
     let admin = &call.admin;
     let mut warnings = Vec::new();
@@ -300,7 +300,7 @@ async fn lift_target(call: &Call, target: &BanTarget) -> Answer<Told> {
     let (was_banned_elsewhere, missing) = forward(call, &request).await;
     if was_banned || was_banned_elsewhere {
         let warnings = (!warnings.is_empty()).then_some(warnings);
-        Ok(Told { missing, warnings })
+        Ok(BanLifted { missing, warnings })
     } else if missing.is_empty() {
         Err(reply::not_found("no such ban"))
     } else {

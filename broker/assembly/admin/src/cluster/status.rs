@@ -1,6 +1,6 @@
 //! `cluster`: state and membership of the cluster.
 
-use dunlin_api::cluster::{Cluster, Token};
+use dunlin_api::cluster::{Cluster, JoinToken};
 use dunlin_api::{ErrorCode, Nothing};
 use dunlin_cluster_runtime::{ClusterCommand, CommandError, MAX_TOKEN_NODES};
 
@@ -16,11 +16,11 @@ pub async fn status(call: &Call) -> Answer<Cluster> {
     status.ok_or_else(|| reply::not_found(what))
 }
 
-pub async fn token(call: &Call) -> Answer<Token> {
+pub async fn token(call: &Call) -> Answer<JoinToken> {
     // The number fits into `u16`, because the route limits it to `MAX_TOKEN_NODES`.
     let nodes = call.number("nodes").unwrap_or(1);
     match call.admin.cluster.create_token(nodes).await {
-        Ok(token) => Ok(Token { token }),
+        Ok(token) => Ok(JoinToken { token }),
         Err(error) => Err(reply::conflict(&error.to_string())),
     }
 }

@@ -1,7 +1,7 @@
 //! `dunlin bans`: lists, sets and lifts bans.
 
 use dunlin_api::bans::{
-    ADD, ADD_MATCHING, Ban, BanSet, BanTerms, Bans, LIFT, LIST, PATTERN, Request, Told,
+    ADD, ADD_MATCHING, Ban, BanLifted, BanSet, BanTerms, Bans, LIFT, LIST, PATTERN, Request,
 };
 use dunlin_api::clients::CONFIRM;
 use dunlin_connection::ClientFilter;
@@ -87,7 +87,7 @@ fn delete(options: &ApiOptions, target: &BanTarget) -> Result<()> {
     let value = value_of(target)?;
     let request = LIFT.at(&target.kind).at(&value);
     let request = request.with_flag(PATTERN.name, target.pattern && target.kind != "filter");
-    call_and_show(options, request, |Told { missing, warnings }| {
+    call_and_show(options, request, |BanLifted { missing, warnings }| {
         format!(
             "Unbanned {} {}.\n{}{}",
             target.kind,

@@ -7,7 +7,7 @@ mod remove;
 use std::time::SystemTime;
 
 use dunlin_api::cluster::{
-    CREATE_TOKEN, Cluster, Member, ROTATE_CA, SET_VOTERS, STATUS, TRANSFER_LEADER, Token,
+    CREATE_TOKEN, Cluster, JoinToken, Member, ROTATE_CA, SET_VOTERS, STATUS, TRANSFER_LEADER,
 };
 use dunlin_cluster_runtime::{Recovery, init, recover};
 use dunlin_config::{Config, ConfigSource};
@@ -81,7 +81,7 @@ pub fn cluster(command: ClusterCommand) -> Result<()> {
         }
         ClusterCommand::Token { token_options, api } => {
             let request = CREATE_TOKEN.request().with("nodes", token_options.nodes);
-            let Token { token } = ApiClient::new(&api)?.call(request)?;
+            let JoinToken { token } = ApiClient::new(&api)?.call(request)?;
             token + "\n"
         }
         ClusterCommand::Remove {
