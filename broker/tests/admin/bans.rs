@@ -188,7 +188,7 @@ fn a_change_of_the_settings_that_disables_a_ban_needs_a_confirmation() {
 }
 
 #[test]
-fn a_star_is_a_wildcard_or_a_character_as_the_caller_says() {
+fn a_star_or_question_mark_is_a_wildcard_or_a_character_as_the_caller_says() {
     let daemon = Daemon::with("");
     let run = |line: &str| dunlin(&daemon, &Vec::from_iter(line.split(' ')));
     let expect = |line: &str, is_success: bool, text: &str| {
@@ -199,11 +199,18 @@ fn a_star_is_a_wildcard_or_a_character_as_the_caller_says() {
         );
     };
     let is_banned = |client_id| daemon.ask(&connect(client_id)).1 == ReasonCode::Banned;
-    assert_eq!(request(&daemon, "POST", "bans", &ban_of("cp-*")).0, 400);
-    expect("bans add client cp-*", false, "--literal");
-    expect("bans add client cp-* --literal", true, "Banned client cp-*");
-    assert!(is_banned("cp-*") && !is_banned("cp-1"));
-    expect("bans delete client cp-*", true, "Unbanned");
+    for name in ["cp-*", "cp-?"] {
+        assert_eq!(request(&daemon, "POST", "bans", &ban_of(name)).0, 400);
+        let add = format!("bans add client {name}");
+        expect(&add, false, "--literal");
+        expect(
+            &format!("{add} --literal"),
+            true,
+            &format!("Banned client {name}"),
+        );
+        assert!(is_banned(name) && !is_banned("cp-1"));
+        expect(&format!("bans delete client {name}"), true, "Unbanned");
+    }
 
     for words in [
         "client cp-* --pattern",

@@ -74,7 +74,7 @@ const RANGE: &str = r"^((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])\.){3}(25[0
     { "if": { "properties": { "kind": { "const": "address" } } }, "then": { "properties": { "value": { "pattern": RANGE } } } },
     { "if": { "properties": { "kind": { "const": "address" }, "value": { "pattern": "/" } } }, "then": { "required": ["pattern"], "properties": { "pattern": { "const": true } } } },
     { "if": { "properties": { "kind": { "const": "device" } } }, "then": { "properties": { "value": { "pattern": DEVICE } } } },
-    { "if": { "properties": { "value": { "pattern": "[*]" } } }, "then": { "required": ["pattern"], "properties": { "pattern": { "enum": [true, false] } } } }
+    { "if": { "properties": { "value": { "pattern": "[*?]" } } }, "then": { "required": ["pattern"], "properties": { "pattern": { "enum": [true, false] } } } }
 ]))]
 pub struct Request {
     /// What to ban. A device is a client ID from one address.
@@ -84,7 +84,7 @@ pub struct Request {
     #[schemars(length(min = 1, max = MAX_VALUE_CHARACTERS))]
     pub value: String,
     /// Whether `value` is a pattern with `*` and `?`, or a range in CIDR notation. Such a ban has the kind `filter`, and
-    /// needs the parameter `confirm`. A value with `*` is refused without this field, because it could mean either.
+    /// needs the parameter `confirm`. A value with `*` or `?` is refused without this field, because it could mean either.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pattern: Option<bool>,
     /// Duration of the ban. Without it, the ban lasts until an operator lifts it.

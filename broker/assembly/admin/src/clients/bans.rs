@@ -153,9 +153,9 @@ pub async fn add(call: &Call, mut request: Request) -> Answer<BanSet> {
     }
     let target = BanTarget::parse(&request.kind, &request.value)
         .map_err(|error| reply::bad_request(&error.to_string()))?;
-    if pattern.is_none() && request.value.contains('*') && !call.caller.is_node {
+    if pattern.is_none() && request.value.contains(['*', '?']) && !call.caller.is_node {
         return Err(reply::bad_request(
-            "value: contains *; set `pattern` to true to ban all that match it, or to false to ban exactly this name",
+            "value: contains * or ?; set `pattern` to true to ban all that match it, or to false to ban exactly this name",
         ));
     }
     check_reason(&terms)?;

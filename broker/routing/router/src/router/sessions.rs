@@ -43,6 +43,8 @@ impl Router {
     pub async fn for_each_loaded_session(&self, mut visit: impl FnMut(Arc<Session>)) {
         const SESSIONS_PER_STEP: usize = 500;
         let shards = (0..).map_while(|shard| self.sessions_in_shard(shard));
+        let shards =
+            shards.inspect(|sessions| sessions.iter().for_each(|session| session.prefetch()));
         for (visited, session) in (1..).zip(shards.flatten()) {
             visit(session);
             if visited % SESSIONS_PER_STEP == 0 {

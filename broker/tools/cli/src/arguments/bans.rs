@@ -49,7 +49,7 @@ pub struct BanTarget {
     /// The value is a pattern with * and ?, or a range such as 10.0.0.0/8
     #[arg(long, requires = "value")]
     pub pattern: bool,
-    /// The value is exactly one name, even if it contains *
+    /// The value is exactly one name, even if it contains * or ?
     #[arg(long, requires = "value", conflicts_with = "pattern")]
     pub literal: bool,
     #[command(flatten)]

@@ -60,9 +60,9 @@ fn add(
         let request = ADD_MATCHING.request().with_all(filter.parameters());
         request.body(&terms)
     } else {
-        if value.contains('*') && !target.pattern && !target.literal {
+        if value.contains(['*', '?']) && !target.pattern && !target.literal {
             return Err(format_err!(
-                "the value contains *: add --pattern to ban all that match it, or --literal to ban exactly this name"
+                "the value contains * or ?: add --pattern to ban all that match it, or --literal to ban exactly this name"
             ));
         }
         ADD.request().body(&Request {

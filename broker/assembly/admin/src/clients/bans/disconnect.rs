@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use dunlin_auth::{AccessPolicy, network_of};
 use dunlin_codec::ReasonCode;
