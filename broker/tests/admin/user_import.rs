@@ -189,7 +189,9 @@ fn an_export_restores_the_same_users() {
     let done = users(&second, "import all.csv --replace");
     assert!(done.contains("1 given other attributes"), "{done}");
     let restored = get(&second, "users/%2B49");
-    assert!(restored["attributes"] == json!({}) && restored["expires_at"].is_null());
+    assert!(restored["expires_at"].is_null());
+    // The file doesn't name this attribute.
+    assert_eq!(restored["attributes"], json!({ "site": "south" }));
 }
 
 #[test]

@@ -230,17 +230,21 @@ fn an_import_without_passwords_changes_only_existing_users_and_keeps_their_passw
     daemon.write("a.csv", "name,attribute.fw\nada,2\nbob,2\n");
     let error = "line 3, column 1 (name): the user is new and has no password";
     expect_errors(&daemon, "import a.csv --replace", &[error]);
-    daemon.write("a.csv", "name,attribute.fw\nada,2\n");
+    users(
+        &daemon,
+        "set ada --attribute site=north --attribute room=7 --attribute floor=1",
+    );
+    daemon.write("a.csv", "name,attribute.room,attribute.fw\nada,,2\n");
     expect_errors(&daemon, "import a.csv", &["add --replace"]);
     let done = users(&daemon, "import a.csv --replace");
     assert!(done.contains("1 given other attributes"), "{done}");
 
-    let records = json!({ "users": [{ "name": "ada", "expires_at": FUTURE }] });
+    let records = json!({ "users": [{ "name": "ada", "attributes": { "floor": null }, "expires_at": FUTURE }] });
     assert_eq!(request(&daemon, "POST", IMPORT, &records).0, 409);
     let done = succeed(&daemon, "POST", &format!("{IMPORT}?replace=true"), &records);
     assert_eq!(json!([done["updated"], done["replaced"]]), json!([1, 0]));
     let shown = get(&daemon, "users/ada");
-    assert_eq!(shown["attributes"], json!({ "fw": "2" }));
+    assert_eq!(shown["attributes"], json!({ "fw": "2", "site": "north" }));
     assert_eq!(shown["expires_at"], FUTURE);
     connected.ping();
     assert!(is_accepted(&daemon, "ada", &password_of("ada")));

@@ -120,10 +120,10 @@ pub struct UserRecord {
     /// Whether an import generates a password, instead of `password_hash`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub generate: bool,
-    /// All attributes of the user. Without this field, an existing user keeps its attributes.
+    /// Attributes to set. Null removes one, and an existing user keeps those that are missing here. Exports have all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(title = "Attributes")]
-    pub attributes: Option<BTreeMap<String, String>>,
+    pub attributes: Option<BTreeMap<String, Option<String>>>,
     /// Time from which the user can't log in, in milliseconds since 1970; null for never. Without this field, an
     /// existing user keeps its expiry.
     #[serde(

@@ -38,8 +38,6 @@ pub struct Profile<'a> {
 pub struct ProfileChange {
     /// Values by name. `None` removes an attribute.
     pub attributes: BTreeMap<String, Option<String>>,
-    /// Whether the attributes that `attributes` doesn't name are removed too.
-    pub replaces_attributes: bool,
     pub expiry: Expiry,
     /// Dates that an imported user has had elsewhere. Only a new user takes them.
     pub created_at: Option<u64>,
@@ -148,6 +146,11 @@ impl ProfileChange {
             && attributes.is_ok_and(|stored| stored == profile.attributes.as_str())
     }
 
+    /// Returns whether this change gives any attribute a value.
+    pub fn sets_attributes(&self) -> bool {
+        self.attributes.values().any(Option::is_some)
+    }
+
     /// Returns about how many bytes of the catalog the profile of a new user takes.
     pub fn stored_bytes(&self, name: &str) -> usize {
         const DATES_BYTES: usize = 41;
@@ -161,10 +164,7 @@ impl ProfileChange {
         &self,
         before: UserAttributes<'_>,
     ) -> Result<String, AttributeError> {
-        let mut all = BTreeMap::<&str, &str>::new();
-        if !self.replaces_attributes {
-            all.extend(before.iter());
-        }
+        let mut all: BTreeMap<&str, &str> = before.iter().collect();
         for (name, value) in &self.attributes {
             check_attribute(name, value.as_deref().unwrap_or_default())?;
             match value {

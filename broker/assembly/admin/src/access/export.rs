@@ -95,10 +95,12 @@ fn record(user: ScannedUser<'_>) -> UserRecord {
     let profile = user.profile();
     // A clock that was not set gives dates that an import would refuse.
     let importable = |date: u64| date.clamp(*DATES.start(), *DATES.end());
+    let pairs = profile.attributes.iter();
+    let attributes = pairs.map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
     UserRecord {
         name: user.name.into(),
         password_hash: Some(user.hash.into()),
-        attributes: (!profile.attributes.is_empty()).then(|| profile.attributes.to_map()),
+        attributes: (!profile.attributes.is_empty()).then(|| attributes.collect()),
         expires_at: profile.expires_at.map(importable).map(Some),
         created_at: profile.created_at.map(importable),
         changed_at: profile.changed_at.map(importable),

@@ -27,20 +27,6 @@ pub fn describe(catalog: &Catalog, name: &str) -> User {
     }
 }
 
-/// Returns the change that gives a user exactly these attributes and this expiry. `None` keeps what the user has.
-pub fn replacement(
-    attributes: Option<BTreeMap<String, String>>,
-    expires_at: Option<Option<u64>>,
-) -> ProfileChange {
-    let replaces_attributes = attributes.is_some();
-    let pairs = attributes.into_iter().flatten();
-    let attributes = pairs.map(|(name, value)| (name, Some(value))).collect();
-    ProfileChange {
-        replaces_attributes,
-        ..patch(attributes, expires_at)
-    }
-}
-
 /// Returns the change that keeps the attributes which it doesn't name.
 pub fn patch(
     attributes: BTreeMap<String, Option<String>>,

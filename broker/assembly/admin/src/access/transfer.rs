@@ -131,7 +131,7 @@ impl Import {
     /// Returns whether a node of release 0.5.0 could not enforce this import.
     fn needs_profiles(&self) -> bool {
         let is_used = |profile: &ProfileChange| {
-            !profile.attributes.is_empty() || matches!(profile.expiry, Expiry::At(_))
+            profile.sets_attributes() || matches!(profile.expiry, Expiry::At(_))
         };
         self.keep_old.is_some() || self.profiles.values().any(is_used)
     }
@@ -147,7 +147,7 @@ impl Import {
         limits.check(base, added, self.bytes_each)?;
         let growth = |name: &String| {
             let profile = self.profiles.get(name)?;
-            let grows = !profile.attributes.is_empty() && !profile.keeps(&base.profile(name));
+            let grows = profile.sets_attributes() && !profile.keeps(&base.profile(name));
             grows.then(|| profile.stored_bytes(name))
         };
         match plan.existing.iter().filter_map(growth).sum::<usize>() {
@@ -198,7 +198,7 @@ async fn validate(call: &Call, scope: &Scope, records: UserRecords) -> Answer<Im
         let profile = ProfileChange {
             created_at: user.created_at,
             changed_at: user.changed_at,
-            ..profiles::replacement(user.attributes, user.expires_at)
+            ..profiles::patch(user.attributes.unwrap_or_default(), user.expires_at)
         };
         profile
             .check()

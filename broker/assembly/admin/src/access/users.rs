@@ -158,7 +158,9 @@ pub async fn create(call: &Call, user: NewUser) -> Answer<UserAdded> {
         keep_old_seconds: None,
     };
     let (hash, password) = new_hash(&call.caller, secret).await?;
-    let profile = profiles::replacement(Some(user.attributes), user.expires_at.map(Some));
+    let pairs = user.attributes.into_iter();
+    let attributes = pairs.map(|(name, value)| (name, Some(value))).collect();
+    let profile = profiles::patch(attributes, user.expires_at.map(Some));
     let limits = UserLimits::of(call, &base, 1).await;
     let bytes = stored_bytes(&name, &hash) + profile.stored_bytes(&name);
     let edit = Edit::CreateUser {

@@ -84,16 +84,10 @@ fn edits_write_the_bytes_of_cluster_version_7() {
 }
 
 #[test]
-fn a_change_merges_or_replaces_attributes() {
+fn a_change_keeps_the_attributes_that_it_does_not_name() {
     let patch = attributes(&[("model", None), ("zone", Some("1"))]);
-    let merged = change(&with_ada(), patch.clone()).unwrap();
+    let merged = change(&with_ada(), patch).unwrap();
     assert_eq!(merged.profile("ada").encode(), "1,2,\tsite=a=7\tzone=1");
-    let replacement = ProfileChange {
-        replaces_attributes: true,
-        ..patch
-    };
-    let replaced = change(&with_ada(), replacement).unwrap();
-    assert_eq!(replaced.profile("ada").encode(), "1,2,\tzone=1");
 }
 
 #[test]

@@ -27,6 +27,8 @@ pub struct Cell {
     pub is_quoted: bool,
     /// Whether the cell begins with a quote, but doesn't end with the matching one.
     pub is_malformed: bool,
+    /// Whether the cell stands for a field that a JSON object lacks.
+    pub is_absent: bool,
 }
 
 /// Row of a table. It has several lines if a cell contains line breaks.
@@ -111,6 +113,7 @@ impl<'a> Records<'a> {
             text,
             is_quoted,
             is_malformed,
+            is_absent: false,
         };
         (cell, result != ReadFieldResult::Field { record_end: false })
     }

@@ -116,7 +116,10 @@ pub fn parse(text: &str) -> Result<Table<'_>> {
                     "{}: the field {field:?} is not a text; put its value in quotes",
                     places.describe(&[line])
                 ),
-                _ => Cell::default(),
+                value => Cell {
+                    is_absent: value.is_none(),
+                    ..Cell::default()
+                },
             });
         }
         Ok(Record { line, cells })
@@ -208,5 +211,6 @@ fn cell(text: &str) -> Cell {
         text: text.into(),
         is_quoted: true,
         is_malformed: false,
+        is_absent: false,
     }
 }

@@ -14,7 +14,8 @@ const DATE_FORMATS: &str = "2030-01-01, 2030-01-01T12:00:00Z, or milliseconds si
 /// Attributes and dates of a row. A field is `None` if the file has no column for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Profile {
-    pub attributes: Option<BTreeMap<String, String>>,
+    /// Attributes that the row names. One without a value is removed.
+    pub attributes: Option<BTreeMap<String, Option<String>>>,
     pub expires_at: Option<Option<u64>>,
     pub created_at: Option<u64>,
     pub changed_at: Option<u64>,
@@ -62,10 +63,10 @@ fn attributes(
     columns: &ProfileColumns,
     record: &Record,
     errors: &mut Problems,
-) -> Option<BTreeMap<String, String>> {
+) -> Option<BTreeMap<String, Option<String>>> {
     let single = columns.single_attributes.values().next().copied();
     let first = columns.attributes.or(single)?;
-    let mut all = BTreeMap::<String, String>::new();
+    let mut all = BTreeMap::<String, Option<String>>::new();
     if let Some(text) = columns.attributes.and_then(|column| value(record, column)) {
         match serde_json::from_str(text) {
             Ok(object) => all = object,
@@ -79,20 +80,23 @@ fn attributes(
     }
     for (name, column) in &columns.single_attributes {
         if let Some(text) = value(record, *column) {
-            all.insert(name.clone(), unescape_formula(text).to_owned());
+            all.insert(name.clone(), Some(unescape_formula(text).to_owned()));
+        } else if record
+            .cells
+            .get(column.index)
+            .is_some_and(|cell| !cell.is_absent)
+        {
+            all.entry(name.clone()).or_default();
         }
     }
-    let pairs = all
-        .iter()
-        .map(|(name, text)| (name.clone(), Some(text.clone())));
     let change = ProfileChange {
-        attributes: pairs.collect(),
+        attributes: all,
         ..ProfileChange::default()
     };
     if let Err(problem) = change.check() {
         errors.add(record.line, first, problem.to_string());
     }
-    Some(all)
+    Some(change.attributes)
 }
 
 /// Returns the text of a cell, unless it is empty or a marker such as `NULL`.

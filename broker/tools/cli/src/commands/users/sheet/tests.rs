@@ -153,21 +153,43 @@ fn refuses_other_files() {
 #[test]
 fn attributes_and_dates_come_from_columns_or_fields() {
     let attributes = [("fw", "1.2"), ("site", "a,b")];
-    let attributes = attributes.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let attributes = attributes.map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
     let full = Profile {
         attributes: Some(attributes.into()),
         expires_at: Some(Some(1_893_456_000_000)),
         ..Profile::default()
     };
-    let empty = Profile {
-        attributes: Some([].into()),
+    let empty = |removed: &[&str]| Profile {
+        attributes: Some(
+            removed
+                .iter()
+                .map(|&name| (name.to_owned(), None))
+                .collect(),
+        ),
         expires_at: Some(None),
         ..Profile::default()
     };
-    for text in [
-        "name,attribute.fw,Attributes.site,Expires At\na,1.2,\"a,b\",2030-01-01\nb,NULL,,NULL",
-        "name;attributes;attribute.fw;expires\na;{\"site\": \"a,b\"};1.2;1893456000000\nb;;;",
-        r#"[{"name": "a", "attributes": {"fw": "1.2", "site": "a,b"}, "expires_at": 1893456000000}, {"name": "b"}]"#,
+    for (text, empty) in [
+        (
+            "name,attribute.fw,Attributes.site,Expires At\na,1.2,\"a,b\",2030-01-01\nb,NULL,,NULL",
+            empty(&["fw", "site"]),
+        ),
+        (
+            "name;attributes;attribute.fw;expires\na;{\"site\": \"a,b\"};1.2;1893456000000\nb;;;",
+            empty(&["fw"]),
+        ),
+        (
+            r#"[{"name": "a", "attributes": {"fw": "1.2", "site": "a,b"}, "expires_at": 1893456000000}, {"name": "b"}]"#,
+            empty(&[]),
+        ),
+        (
+            r#"[{"name": "a", "attributes": {"fw": "1.2", "site": "a,b"}, "expires": 1893456000000}, {"name": "b", "attributes": {"fw": null}}]"#,
+            empty(&["fw"]),
+        ),
+        (
+            r#"[{"name": "a", "attribute.fw": "1.2", "attribute.site": "a,b", "expires": 1893456000000}, {"name": "b", "attribute.fw": null}]"#,
+            empty(&["fw"]),
+        ),
     ] {
         let sheet = Sheet::parse(text, None).expect("a table");
         assert_eq!(sheet.errors.messages(), [""; 0], "{text}");
