@@ -110,7 +110,7 @@ fn invalid_definitions_name_their_key() {
             json!({ "topics": ["a"], "allow_qos0": true }),
             "configuration file",
         ),
-        (json!([]), "expected a map"),
+        (json!([]), "must be a JSON object"),
     ] {
         expect_error(&daemon, "PUT queues/jobs", settings, (400, part));
     }

@@ -22,13 +22,12 @@ from paho.mqtt.properties import Properties
 
 # The package `dunlin_client` only exists after `generate_client`.
 lazy from dunlin_client import AuthenticatedClient, models
+lazy from dunlin_client.api.access import get_access, import_users
 lazy from dunlin_client.api.bans import ban_clients, list_bans
 lazy from dunlin_client.api.clients import list_clients
 lazy from dunlin_client.api.messages_and_topics import publish
 lazy from dunlin_client.api.users import (
     create_user,
-    get_access,
-    import_users,
     list_users,
     set_password,
     update_user,
