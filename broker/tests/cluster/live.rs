@@ -48,9 +48,10 @@ fn every_node_reports_the_state_and_traces_of_all_nodes() {
         seen.contains(&(json!("subscriber"), json!("out"))),
         "{seen:?}"
     );
+    // The sum shows that the stream has reached both other nodes. It would miss an earlier drop.
+    crate::failover::WAIT.matching(|| events.next("figures"), |it| it["clients"] == 2);
     publisher.publish("$SYS/mine", b"x", Qos::AtLeastOnce);
     assert_eq!(events.next("drop")["client_id"], "publisher");
-    crate::failover::WAIT.matching(|| events.next("figures"), |it| it["clients"] == 2);
     let overview = get(&nodes[0], "overview");
     assert_eq!(overview["sessions"], 2);
     assert_eq!(overview["nodes"].as_array().map(Vec::len), Some(3));

@@ -33,10 +33,10 @@ fn values(scraped: &str, name: &str) -> Vec<u64> {
 
 /// Waits until the scrapes of these nodes together have everything in the cluster exactly once.
 fn expect_sums(nodes: &[&Daemon]) {
-    // The clients are the subscriber and the webhook.
+    // The webhook is not a client.
     let expected = [
-        ("clients_connected", 2),
-        ("sessions", 2),
+        ("clients_connected", 1),
+        ("sessions", 1),
         ("queue_messages", MESSAGES),
         ("bridge_queued_messages", MESSAGES),
         ("bridge_failing", 1),

@@ -199,11 +199,16 @@ fn a_bridge_configured_at_all_nodes_runs_at_one_and_fails_over() {
         .map(|at| &nodes[at])
         .collect();
     // Skip messages that the bridge resends after the failover, which arrive before this new one.
-    let mut near = others[0].client("");
-    near.subscribe("there/x", Qos::AtLeastOnce);
-    near.publish("here/x", b"new", Qos::AtLeastOnce);
+    let mut near = Vec::from_iter(others.iter().map(|node| node.client("")));
+    for client in &mut near {
+        client.subscribe("there/x", Qos::AtLeastOnce);
+    }
+    near[0].publish("here/x", b"new", Qos::AtLeastOnce);
     while far.receive().publish().payload != b"new" {}
     far.publish("there/x", b"new", Qos::AtLeastOnce);
-    while near.receive().publish().payload != b"new" {}
+    // Each node must have routed it, or the next subscriber there could still get it.
+    for client in &mut near {
+        while client.receive().publish().payload != b"new" {}
+    }
     carries(&others, &mut far, "without its node");
 }

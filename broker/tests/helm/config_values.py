@@ -14,7 +14,7 @@ from schema import CHART_KEYS, bounds_of
 SIZES = ["64 KiB", "64KiB", "64kib", "2  MB ", "100 kB", "1 GiB", "1gb", "70000 B", "070000b", "64\u00a0KiB", "20\tMiB"]
 DURATIONS = ["30s", "30000ms", "5m", "1h", "1d", "0s", "1m30s", " 1 m 30 s ", "1h\u00a030m", "010s"]
 OTHERS: list[Any] = [True, False, "", "auto", "unlimited", "inherit", "any", "file:/tmp/log", "192.0.2.7", "a" * 64]
-OTHERS += [[], ["5"], ["10.0.0.0/8"], {"a": 1}]
+OTHERS += ["2030-01-01T00:00:00Z", [], ["5"], ["10.0.0.0/8"], {"a": 1}]
 # No size, duration, number or enumeration accepts these values.
 MISTAKES: list[Any] = ["lots", "64 Ki", "1.5 MiB", "1 TiB", "10", "10 S", "1w", "-1s", "1m30", "AUTO", "true", -1, 1.5, [1]]
 

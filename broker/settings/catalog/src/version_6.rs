@@ -96,7 +96,8 @@ mod tests {
             ..Revision::default()
         };
         let revision = serde_json::to_string(&revision).unwrap();
-        let token = r#"{"sha256":"","role":"read","topics":[],"created_at":1}"#;
+        let token =
+            r#"{"sha256":"","role":"read","topics":[],"created_at":1,"is_by_tenant":false}"#;
         for (key, value) in [
             ("profile/ada", "1,2,3"),
             ("token/ci", token),
