@@ -59,7 +59,8 @@ fn clients_are_sorted_by_rate_across_nodes() {
 
 #[test]
 fn a_filter_finds_and_disconnects_the_clients_of_all_stores() {
-    let mut nodes = three_nodes_with(&format!("{NAMES}presence.properties = [\"fw\"]\n"));
+    let settings = "presence.properties = [\"fw\"]\ncluster.move_after = \"2s\"\n";
+    let mut nodes = three_nodes_with(&format!("{NAMES}{settings}"));
     let connect = |node: &Daemon, client_id: &str, firmware: &str| {
         let list = properties(&[
             Property::SessionExpiryInterval(3600),
