@@ -4,7 +4,7 @@ const browser = [
   "clearInterval", "addEventListener", "removeEventListener", "console", "URL", "URLSearchParams", "WebSocket", "AbortController",
   "TextEncoder", "TextDecoder", "requestAnimationFrame", "innerWidth", "innerHeight", "getComputedStyle", "navigator", "matchMedia",
   "Node", "Element", "Event", "DOMException", "ResizeObserver", "IntersectionObserver", "performance", "atob", "btoa",
-  "Blob", "FormData", "Text", "TextDecoderStream", "scrollTo",
+  "AbortSignal", "Blob", "FormData", "Text", "TextDecoderStream", "scrollTo",
 ];
 const node = ["Buffer", "require", "module", "process", "__dirname", "__filename"];
 const readonly = (names) => Object.fromEntries(names.map((name) => [name, "readonly"]));

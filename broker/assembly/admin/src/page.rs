@@ -32,6 +32,7 @@ const FILES: &[(&str, &str)] = &files! {
     "replay.js" "stored.js" "streams.js"
     "managed.js" "settings-dialogs.js" "settings.css" "rules.js" "rule-editor.js" "rule-preview.js"
     "presence.js" "shadows.js" "user-import.js" "user-sheet.js"
+    "actions.js" "lists.js" "loading.js"
     "audit.css" "audit.js" "caller.js" "sign-in.js" "signed-in.js"
 };
 

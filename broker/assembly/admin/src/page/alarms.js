@@ -4,8 +4,7 @@
 import { poll, query } from "./api.js";
 import { banCauseButton } from "./ban-dialogs.js";
 import { fill, h } from "./dom.js";
-import { withCode } from "./forms.js";
-import { choice, chosen, heading, icon, search } from "./parts.js";
+import { choice, chosen, heading, icon, search, withCode } from "./parts.js";
 import { count, joinNames, link, moment, span } from "./words.js";
 
 /**

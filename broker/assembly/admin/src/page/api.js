@@ -1,5 +1,6 @@
 // Client of the broker's HTTP API. The admin token is stored for this browser tab only.
 
+import { caller } from "./caller.js";
 import { RequestError } from "./words.js";
 
 let token = sessionStorage.getItem("token") ?? "";
@@ -52,10 +53,18 @@ async function request(method, path, { signal, body, base = "api/v1/" } = {}) {
 
 const json = async (response) => (response.status === 204 ? null : response.json());
 export const get = async (path, signal) => json(await request("GET", path, { signal }));
-export const post = async (path, body) => json(await request("POST", path, { body }));
-export const put = async (path, body) => json(await request("PUT", path, { body }));
-export const patch = async (path, body) => json(await request("PATCH", path, { body }));
-export const remove = async (path) => json(await request("DELETE", path));
+/**
+ * Calls an operation that the caller may use. `parameters` fill the placeholders of its path, and the others become the
+ * query. Changes go through `actions.js`, so call this only for checks and previews.
+ */
+export async function callOperation(id, parameters = {}, body = {}, signal = undefined) {
+  const { method, path } = caller.operations[id], rest = { ...parameters };
+  const filled = path.replace(/\{(\w+)\}/g, (_, name) => {
+    delete rest[name];
+    return encodeURIComponent(parameters[name]);
+  });
+  return json(await request(method, filled + query(rest), { body, signal }));
+}
 /** Requests to the routes for signing in, which are outside the API and need no token. */
 export const getPublic = async (path) => json(await request("GET", path, { base: "" }));
 export const postPublic = async (path, body) => json(await request("POST", path, { body, base: "" }));
@@ -64,8 +73,9 @@ export const getFile = async (path) => (await request("GET", path)).blob().catch
   throw new RequestError("The download was interrupted.", 0);
 });
 
-/** Builds a query string, leaving out empty values. */
-export const query = (pairs) => "?" + new URLSearchParams(Object.entries(pairs).filter(([, value]) => value));
+/** Builds a query string. Leaves out empty values, and repeats a parameter for each value of an array. */
+export const query = (parameters) => "?" + new URLSearchParams(Object.entries(parameters)
+  .flatMap(([name, values]) => [values].flat().filter((value) => value || value === 0).map((value) => [name, value])));
 
 /** Requests an event stream from the API. Yields its events as `[name, data]`, until the stream ends. */
 export async function* stream(path, signal) {
@@ -96,38 +106,4 @@ export async function follow(signal, path, take) {
       await new Promise((resolve) => setTimeout(resolve, 2000));
     }
   }
-}
-
-/**
- * Keeps a part of a page up to date. The returned function requests `path()` and passes the response to `show`, then
- * repeats this every `seconds` while the page is visible and the broker is reachable. A response is ignored if a newer
- * request was sent in the meantime. If `path()` returns nothing, updates pause until the function is called again.
- * `refused` can handle an error response, and returns whether it did.
- * @param {(error: RequestError) => boolean} [refused]
- */
-export function poll(signal, seconds, path, show, refused = () => false) {
-  let last = 0, timer;
-  signal.addEventListener("abort", () => clearTimeout(timer));
-  const isActive = () => !document.hidden && document.body.dataset.link !== "lost";
-  // Connection errors (status 0) are ignored here, because the status line of the dashboard shows them.
-  const ignoreUnreachable = (error) => { if (error.status !== 0) throw error; };
-  const updateOrWait = () => (isActive() ? update().catch(ignoreUnreachable) : schedule());
-  const schedule = () => { timer = setTimeout(updateOrWait, seconds * 1000); };
-  async function update() {
-    const number = ++last, target = path();
-    clearTimeout(timer);
-    if (!target) return;
-    let isForbidden = false;
-    try {
-      const response = await get(target, signal);
-      if (number === last) show(response);
-    } catch (error) {
-      // Each further attempt would be refused too, and appear in the audit trail.
-      isForbidden = error.status === 403;
-      if (!refused(error)) throw error;
-    } finally {
-      if (number === last && !signal.aborted && !isForbidden) schedule();
-    }
-  }
-  return update;
 }

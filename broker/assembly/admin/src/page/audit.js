@@ -7,9 +7,8 @@ import { caller } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { field, select, textInput } from "./forms.js";
 import { facts, heading, icon, notify, saveFile } from "./parts.js";
-import { shortened } from "./rates.js";
 import { signedIn } from "./signed-in.js";
-import { count, joinNames, moment, printableLines } from "./words.js";
+import { count, joinNames, moment, printableLines, shortened } from "./words.js";
 
 /**
  * @typedef {{ id: string, at: number, node: string, kind: string, request: string, status: number, count: number }

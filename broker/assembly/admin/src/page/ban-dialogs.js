@@ -5,8 +5,7 @@ import { post, remove } from "./api.js";
 import { caller, ownPrefix } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { field, formDialog, select, textInput } from "./forms.js";
-import { shortened } from "./rates.js";
-import { joinNames } from "./words.js";
+import { joinNames, shortened } from "./words.js";
 
 /** @typedef {Record<string, string | null | undefined>} Targets Values that could be banned, by their kind. */
 

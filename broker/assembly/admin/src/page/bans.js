@@ -5,8 +5,7 @@ import { poll } from "./api.js";
 import { ban, KINDS, unban } from "./ban-dialogs.js";
 import { fill, h } from "./dom.js";
 import { heading, search } from "./parts.js";
-import { shortened } from "./rates.js";
-import { count, joinNames, moment, span } from "./words.js";
+import { count, joinNames, moment, shortened, span } from "./words.js";
 
 /**
  * @typedef {{ kind: string, value: string, reason: string, by: string | null, since_at: number, until_at: number | null, warning?: string }} Ban

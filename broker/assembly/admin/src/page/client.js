@@ -6,8 +6,8 @@ import { caller, mayOpen } from "./caller.js";
 import { fill, h, throttled } from "./dom.js";
 import { bar, confirmAction, facts, icon, notify, topicText } from "./parts.js";
 import { lastSeen } from "./presence.js";
-import { byteRate, messageRate, shortened } from "./rates.js";
-import { bytes, clock, count, link, queueForecast, since, some, span, splitTenant, visibleName } from "./words.js";
+import { byteRate, messageRate } from "./rates.js";
+import { bytes, clock, count, link, queueForecast, shortened, since, some, span, splitTenant, visibleName } from "./words.js";
 
 /** Maximum number of packets shown in the trace of a client. */
 const PACKETS = 12;

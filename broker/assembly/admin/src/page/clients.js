@@ -6,9 +6,9 @@ import { client, refusalsLink } from "./client.js";
 import { fill, h } from "./dom.js";
 import { live } from "./live.js";
 import { choice, chosen, heading, icon, search } from "./parts.js";
-import { byteRate, clientLink, messageRate, shortened } from "./rates.js";
+import { byteRate, clientLink, messageRate } from "./rates.js";
 import { sortableHeaders } from "./sorting.js";
-import { count, joinNames, since, some } from "./words.js";
+import { count, joinNames, shortened, since, some } from "./words.js";
 
 /** Number of clients on a page of the list. */
 const ROWS = 25;

@@ -5,8 +5,8 @@ import { poll, post, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { confirmAction, heading, icon, notify, topicText } from "./parts.js";
 import { fromApi, preview, rawButton } from "./payload.js";
-import { clientLink, shortened } from "./rates.js";
-import { link, moment, some } from "./words.js";
+import { clientLink } from "./rates.js";
+import { link, moment, shortened, some } from "./words.js";
 
 /** @typedef {import("./feed-dialogs.js").Editor} Editor */
 /**

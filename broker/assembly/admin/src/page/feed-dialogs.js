@@ -4,7 +4,8 @@
 import { patch, put, query, remove } from "./api.js";
 import { caller, fullTopic } from "./caller.js";
 import { fill, h } from "./dom.js";
-import { field, formDialog, select, textInput, withCode } from "./forms.js";
+import { field, formDialog, select, textInput } from "./forms.js";
+import { withCode } from "./parts.js";
 import { joinNames, link, RequestError, some } from "./words.js";
 
 /** @typedef {{ topics: string[], [key: string]: unknown }} Definition */

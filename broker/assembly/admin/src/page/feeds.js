@@ -6,10 +6,9 @@ import { caller } from "./caller.js";
 import { chart } from "./chart.js";
 import { fill, h } from "./dom.js";
 import { declare, deleteFeed } from "./feed-dialogs.js";
-import { withCode } from "./forms.js";
-import { bar, commands, facts, heading, icon, topicText } from "./parts.js";
-import { clientLink, shortened } from "./rates.js";
-import { bytes, count, joinNames, link, since, some } from "./words.js";
+import { bar, commands, facts, heading, icon, topicText, withCode } from "./parts.js";
+import { clientLink } from "./rates.js";
+import { bytes, count, joinNames, link, shortened, since, some } from "./words.js";
 
 /** @typedef {import("./feed-dialogs.js").Editor} Editor */
 /** @typedef {import("./feed-dialogs.js").Feed} Feed */

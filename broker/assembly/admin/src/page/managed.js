@@ -3,8 +3,7 @@
 
 import { get, poll } from "./api.js";
 import { fill, h } from "./dom.js";
-import { withCode } from "./forms.js";
-import { commands, icon, showDialog } from "./parts.js";
+import { commands, icon, showDialog, withCode } from "./parts.js";
 import { deleteObject, differences, editObject, nodeResults, obstacle, owner, rollBack } from "./settings-dialogs.js";
 import { moment, some } from "./words.js";
 

@@ -3,12 +3,10 @@
 import { banCauseButton } from "./ban-dialogs.js";
 import { busiest } from "./busiest.js";
 import { fill, h } from "./dom.js";
-import { withCode } from "./forms.js";
 import { historyCharts } from "./history.js";
 import { live } from "./live.js";
-import { commands, facts, icon } from "./parts.js";
-import { withoutMiddle } from "./rates.js";
-import { bytes, clock, count, isRunning, link, outageStart, some, span } from "./words.js";
+import { commands, facts, icon, withCode } from "./parts.js";
+import { bytes, clock, count, isRunning, link, outageStart, some, span, withoutMiddle } from "./words.js";
 
 /** Maximum number of characters in the title and the text of a problem, which can contain client IDs of any length. */
 const TITLE_LENGTH = 100, TEXT_LENGTH = 800;

@@ -13,9 +13,6 @@ export const facts = (pairs) => h("dl.facts", pairs.filter(([, value]) => value 
   .map(([name, value]) => h("div", h("dt", name), h("dd", value))));
 export const heading = (title, text, ...tools) =>
   h("header.heading", h("div", h("h1", title), h("p", text)), tools.length > 0 && h("div.tools", tools));
-/** Creates a search field. A link to the page can fill it with `?search=TEXT`. */
-export const search = (hint, oninput) => h("input", { type: "search", placeholder: hint, "aria-label": hint, "aria-keyshortcuts": "/", oninput,
-  value: new URLSearchParams(location.hash.split("?")[1]).get("search") ?? "" });
 /** Creates radio buttons for choosing one of a few options. */
 export const choice = (label, name, options, onchange) =>
   h("fieldset.choice", { onchange, "aria-label": label }, options.map((value, i) =>
@@ -51,22 +48,19 @@ export function notify(text) {
   notify.timer = setTimeout(() => { $("#notice").textContent = ""; }, 4000 + text.length * 40);
 }
 
-/** Asks the user to confirm an action, and lists its consequences. Calls `then` if the user confirms. */
-export const confirmAction = (title, consequences, verb, then) => dialog(title, [
-  h("ul", consequences.map((text) => text && h("li", text))),
-  h("footer", h("button", { value: "no" }, "Cancel"), h("button.main", { value: "yes" }, verb)),
-], then);
+/** Formats the parts of a text between backticks as code. */
+export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
+export const warning = (text) => h("p.warning", icon("warn"), withCode(text));
 
 /** Shows information in a dialog until the user closes it. */
-export const showDialog = (title, ...content) =>
-  dialog(title, [content, h("footer", h("button.main", { autofocus: true }, "Done"))]);
+export const showDialog = (title, ...content) => openDialog(title,
+  h("form", { method: "dialog" }, h("h2", title), content, h("footer", h("button.main", { autofocus: true }, "Done"))));
 
-function dialog(title, content, then) {
-  const made = h("dialog", { "aria-label": title }, h("form", { method: "dialog" }, h("h2", title), content));
-  made.addEventListener("close", () => {
-    made.remove();
-    if (made.returnValue === "yes") then();
-  });
+/** Shows a form in a modal dialog. */
+export function openDialog(title, form, isWide = false) {
+  const made = /** @type {HTMLDialogElement} */ (h(isWide ? "dialog.roomy" : "dialog", { "aria-label": title }, form));
+  made.addEventListener("close", () => made.remove());
   document.body.append(made);
   made.showModal();
+  return made;
 }

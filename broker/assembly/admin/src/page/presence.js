@@ -6,8 +6,8 @@ import { caller } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { select } from "./forms.js";
 import { commands, facts, heading, icon, search } from "./parts.js";
-import { clientLink, shortened } from "./rates.js";
-import { moment, since, some, splitTenant } from "./words.js";
+import { clientLink } from "./rates.js";
+import { moment, shortened, since, some, splitTenant } from "./words.js";
 
 /**
  * Payload of `$SYS/clients/ID/state`.

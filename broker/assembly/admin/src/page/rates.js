@@ -2,30 +2,10 @@
 // Formatting of the names and rates of clients in tables.
 
 import { h } from "./dom.js";
-import { bytes, count, link, visibleName } from "./words.js";
+import { bytes, count, link, shortened, visibleName } from "./words.js";
 
-/** Maximum number of characters of a client ID or user name in a table. */
-const NAME_LENGTH = 60;
 /** Maximum number of characters in the tooltip of a shortened name. */
 const TOOLTIP_LENGTH = 1000;
-
-/**
- * Formats a client ID, user name or topic with a limited length.
- * @param {string} name
- */
-export const shortened = (name, length = NAME_LENGTH) => withoutMiddle(visibleName(name), length);
-
-/**
- * Shortens a text by removing its middle. Client IDs, user names and topics can have 65,535 bytes.
- * @param {string} text
- * @param {number} length
- */
-export function withoutMiddle(text, length) {
-  const characters = text.length > length ? [...text] : [];
-  if (characters.length <= length) return text;
-  const end = Math.floor((length - 1) / 2);
-  return characters.slice(0, length - 1 - end).join("") + "…" + characters.slice(-end).join("");
-}
 
 /**
  * Creates a link to the details of a client.

@@ -7,8 +7,7 @@ import { caller, mayOpen } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { live } from "./live.js";
 import { heading, search, topicText } from "./parts.js";
-import { shortened } from "./rates.js";
-import { count, joinNames, link, since, some } from "./words.js";
+import { count, joinNames, link, shortened, since, some } from "./words.js";
 
 /**
  * @typedef {{ at: number, client_id: string | null, user: string | null, address: string | null, topic: string | null,

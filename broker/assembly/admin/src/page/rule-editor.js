@@ -2,7 +2,8 @@
 // Fields of a rule, with a preview of its results.
 
 import { h } from "./dom.js";
-import { field, select, textArea, textInput, withCode } from "./forms.js";
+import { field, select, textArea, textInput } from "./forms.js";
+import { withCode } from "./parts.js";
 import { rulePreview } from "./rule-preview.js";
 
 /** @typedef {{ at: string, is: string, value?: unknown }} Condition */

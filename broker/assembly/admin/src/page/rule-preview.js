@@ -6,8 +6,7 @@ import { fill, h } from "./dom.js";
 import { errorLines, field, select, textArea, textInput } from "./forms.js";
 import { icon, topicText } from "./parts.js";
 import { fromApi } from "./payload.js";
-import { shortened } from "./rates.js";
-import { count, printableLines, some, splitTenant } from "./words.js";
+import { count, printableLines, shortened, some, splitTenant } from "./words.js";
 
 /** @typedef {import("./tree.js").Entry} Entry */
 /** @typedef {{ topic: string, qos: number, retain: boolean, payload?: string, payload_base64?: string }} Result */

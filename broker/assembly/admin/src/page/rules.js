@@ -3,8 +3,7 @@
 
 import { get, poll } from "./api.js";
 import { fill, h } from "./dom.js";
-import { withCode } from "./forms.js";
-import { heading, icon, topicText } from "./parts.js";
+import { heading, icon, topicText, withCode } from "./parts.js";
 import { ruleFields } from "./rule-editor.js";
 import { changeDialog, obstacle, owner } from "./settings-dialogs.js";
 import { RequestError } from "./words.js";

@@ -3,8 +3,8 @@
 
 import { post, query } from "./api.js";
 import { fill, h } from "./dom.js";
-import { errorLines, field, formDialog, select, textArea, withCode } from "./forms.js";
-import { icon, showDialog } from "./parts.js";
+import { errorLines, field, formDialog, select, textArea } from "./forms.js";
+import { icon, showDialog, withCode } from "./parts.js";
 import { RequestError } from "./words.js";
 
 /** @typedef {{ key: string, managed: boolean, origin: string, ignored: boolean, value: any, toml: string }} SettingsObject */

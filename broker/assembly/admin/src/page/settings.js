@@ -2,10 +2,10 @@
 
 import { poll, post, query } from "./api.js";
 import { fill, h } from "./dom.js";
-import { errorLines, withCode } from "./forms.js";
+import { errorLines } from "./forms.js";
 import { live } from "./live.js";
 import { managedSettings } from "./managed.js";
-import { confirmAction, choice, chosen, heading, icon, search, showDialog } from "./parts.js";
+import { choice, chosen, confirmAction, heading, icon, search, showDialog, withCode } from "./parts.js";
 import { nodeResults } from "./settings-dialogs.js";
 import { link } from "./words.js";
 

@@ -4,8 +4,8 @@
 import { poll } from "./api.js";
 import { fill, h } from "./dom.js";
 import { facts, icon, topicText } from "./parts.js";
-import { clientLink, shortened } from "./rates.js";
-import { count, joinNames, moment, since, some } from "./words.js";
+import { clientLink } from "./rates.js";
+import { count, joinNames, moment, shortened, since, some } from "./words.js";
 
 /**
  * @typedef {{ client_id: string, user: string | null, action: string, topic: string | null, active: string, shadow: string,

@@ -7,8 +7,7 @@
 import { getPublic, keepToken, password, post, postPublic, stopReading } from "./api.js";
 import { caller } from "./caller.js";
 import { h } from "./dom.js";
-import { withCode } from "./forms.js";
-import { blank } from "./parts.js";
+import { blank, withCode } from "./parts.js";
 import { joinNames, RequestError } from "./words.js";
 
 /** Keys in `sessionStorage`: the sign-in in progress, the provider's ID token, and a note for the form after a reload. */

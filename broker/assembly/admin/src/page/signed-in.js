@@ -4,8 +4,7 @@
 import { poll, remove } from "./api.js";
 import { fill, h } from "./dom.js";
 import { confirmAction, notify } from "./parts.js";
-import { shortened } from "./rates.js";
-import { count, joinNames, moment, some } from "./words.js";
+import { count, joinNames, moment, shortened, some } from "./words.js";
 
 /** @typedef {{ name: string, role: string | null, tenant: string | null, at: number, expires_at: number }} SignIn */
 

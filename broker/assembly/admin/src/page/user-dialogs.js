@@ -4,8 +4,8 @@
 import { post, query, remove } from "./api.js";
 import { caller } from "./caller.js";
 import { fill, h } from "./dom.js";
-import { field, formDialog, select, textInput, withCode } from "./forms.js";
-import { commands } from "./parts.js";
+import { field, formDialog, select, textInput } from "./forms.js";
+import { commands, withCode } from "./parts.js";
 import { generatePassword } from "./user-sheet.js";
 import { joinNames } from "./words.js";
 

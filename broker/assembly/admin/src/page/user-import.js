@@ -4,8 +4,8 @@
 import { post, query } from "./api.js";
 import { caller } from "./caller.js";
 import { fill, h } from "./dom.js";
-import { field, formDialog, select, textArea, withCode } from "./forms.js";
-import { saveFile } from "./parts.js";
+import { field, formDialog, select, textArea } from "./forms.js";
+import { saveFile, withCode } from "./parts.js";
 import { TOO_LARGE, credentials, formatPasswords, parseUsers } from "./user-sheet.js";
 import { count, joinNames, RequestError, some } from "./words.js";
 

@@ -42,6 +42,29 @@ export const printableLines = (text) =>
 export const visibleName = (name) => printable(name).replace(INVISIBLE, escaped)
   .replace(/ {2,}|^ | $/g, (spaces) => "␣".repeat(spaces.length));
 
+/** Maximum number of characters of a client ID or user name in a table. */
+const NAME_LENGTH = 60;
+/**
+ * Formats a client ID, user name or topic with a limited length.
+ * @param {string} name
+ */
+export const shortened = (name, length = NAME_LENGTH) => withoutMiddle(visibleName(name), length);
+
+/**
+ * Shortens a text by removing its middle. Client IDs, user names and topics can have 65,535 bytes.
+ * @param {string} text
+ * @param {number} length
+ */
+export function withoutMiddle(text, length) {
+  const characters = text.length > length ? [...text] : [];
+  if (characters.length <= length) return text;
+  const end = Math.floor((length - 1) / 2);
+  return characters.slice(0, length - 1 - end).join("") + "…" + characters.slice(-end).join("");
+}
+
+/** Makes a sentence of a message of the broker. */
+export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1) + (/[.?!]$/.test(text) ? "" : ".");
+
 /** Splits the broker's name for a topic or client ID into its tenant, which may be empty, and the name that clients use. */
 export function splitTenant(name) {
   const [, tenant = "", local = name] = name.match(/^\$tenant\/([\w-]+)[/:](.*)$/s) ?? [];
