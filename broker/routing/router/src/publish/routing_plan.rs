@@ -47,16 +47,16 @@ pub struct PlannedSession {
     pub qos: Option<Qos>,
     /// Subscription Identifiers of the matching subscriptions, sorted. A client gets one copy for each.
     pub identifiers: Vec<NonZeroU32>,
-    /// Queue in which the message waits for the client.
+    /// Queue in which the message waits for the client. Describes the copy with the highest QoS.
     pub queue: QueueState,
 }
 
 /// State of a session's queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueState {
-    /// Whether the client is connected. If not, it gets the message when it returns, but a message with QoS 0 is only
-    /// queued if this is configured.
     pub is_connected: bool,
+    /// Whether the queue doesn't take the message, because the client is offline and would get it with QoS 0.
+    pub is_skipped: bool,
     /// Whether a queue limit is reached.
     pub is_full: bool,
     /// Decision about the message (accept, delay, refuse or drop) and the resource that is short, if the queue is full.
@@ -76,7 +76,7 @@ pub struct PlannedGroup {
 /// Member of a shared subscription that gets a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShareTarget {
-    /// Member on this node. If its queue is full, the message is offered to other members.
+    /// Member on this node. Its queue is only full if those of all members that may read the message are.
     Member(PlannedSession),
     /// The message goes to another node, which chooses one of its own members of the shared subscription.
     Node(NodeDelivery),
@@ -128,14 +128,20 @@ impl RoutingPlan {
                 sessions.push(PlannedSession::new(session, options, published, router));
             }
             LocalDelivery::Shared(group) => {
-                let mut members = group.connected_and_offline_members().into_iter().flatten();
-                let member = members.find_map(|member| {
+                let members = group.connected_and_offline_members().into_iter().flatten();
+                let mut readers = members.filter_map(|member| {
                     let options = DeliveryOptions::new(&member, message)?;
                     let may_read = !is_denied(&member.session, &options);
                     may_read.then(|| {
                         PlannedSession::new(&member.session, Some(options), published, router)
                     })
                 });
+                let member = match readers.next() {
+                    Some(first) if first.queue.is_full => {
+                        readers.find(|other| !other.queue.is_full).or(Some(first))
+                    }
+                    first => first,
+                };
                 groups.push(PlannedGroup {
                     subscription: group.subscription().into(),
                     target: member.map_or(ShareTarget::Unavailable, ShareTarget::Member),
@@ -214,11 +220,6 @@ impl PlannedSession {
         router: &Router,
     ) -> Self {
         let delivery_qos = options.as_ref().map_or(qos, |options| options.qos);
-        let verdict = router
-            .queues
-            .capacity
-            .verdict(session, topic, qos, delivery_qos);
-        let usage = session.usage();
         let identifiers = options
             .as_ref()
             .map(|options| options.identifiers.as_slice());
@@ -228,12 +229,7 @@ impl PlannedSession {
             client_id: session.client_id.clone(),
             qos: options.map(|options| options.qos),
             identifiers,
-            queue: QueueState {
-                is_connected: session.is_connected(),
-                is_full: verdict.is_some(),
-                verdict,
-                messages: usage.total.messages,
-            },
+            queue: QueueState::new(router, session, (topic, qos), delivery_qos),
         }
     }
 
@@ -242,10 +238,37 @@ impl PlannedSession {
         if self.client_id != earlier.client_id {
             return false;
         }
-        earlier.qos = earlier.qos.max(self.qos);
+        if self.qos > earlier.qos {
+            earlier.qos = self.qos;
+            earlier.queue = self.queue;
+        }
         earlier.identifiers.append(&mut self.identifiers);
         earlier.identifiers.sort_unstable();
         true
+    }
+}
+
+impl QueueState {
+    /// Returns what a session's queue would do now with a message that has this topic and QoS, and that the client would
+    /// get with `delivery_qos`.
+    pub fn new(
+        router: &Router,
+        session: &Session,
+        (topic, qos): (&str, Qos),
+        delivery_qos: Qos,
+    ) -> Self {
+        let capacity = &router.queues.capacity;
+        let verdict = capacity.verdict(session, topic, qos, delivery_qos);
+        let is_connected = session.is_connected();
+        QueueState {
+            is_connected,
+            is_skipped: capacity
+                .limits_of(session)
+                .skips(delivery_qos, is_connected),
+            is_full: verdict.is_some(),
+            verdict,
+            messages: session.usage().total.messages,
+        }
     }
 }
 

@@ -142,6 +142,12 @@ impl QueueLimits {
             ..*self
         }
     }
+
+    /// Returns whether the queue doesn't take a delivery with this QoS, because its client is offline.
+    #[inline(always)]
+    pub(crate) fn skips(&self, qos: Qos, is_connected: bool) -> bool {
+        qos == Qos::AtMostOnce && !is_connected && !self.keep_qos_0
+    }
 }
 
 impl Default for QueueLimits {

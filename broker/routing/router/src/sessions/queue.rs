@@ -379,7 +379,7 @@ impl Session {
                 *refused = refused.saturating_add(1);
                 return Some(PushOutcome::NotConnected);
             }
-            if !inbox.is_connected && !limits.keep_qos_0 {
+            if limits.skips(delivery.qos, inbox.is_connected) {
                 return Some(PushOutcome::NotConnected);
             }
         }

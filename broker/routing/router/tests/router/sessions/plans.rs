@@ -363,6 +363,7 @@ fn connected(client_id: &str, qos: Qos) -> PlannedSession {
         queue: QueueState {
             verdict: None,
             is_connected: true,
+            is_skipped: false,
             is_full: false,
             messages: 0,
         },
@@ -482,6 +483,7 @@ async fn a_plan_shows_the_state_of_each_queue() {
         queue: QueueState {
             verdict: (messages == 2).then_some((Verdict::Refuse, Shortage::Queue)),
             is_connected: false,
+            is_skipped: false,
             is_full: messages == 2,
             messages,
         },
@@ -492,6 +494,22 @@ async fn a_plan_shows_the_state_of_each_queue() {
         assert_eq!(plan, to_sessions([planned(messages)]));
         broker.publish(&broker.dispatch, "t", b"1");
     }
+}
+
+#[tokio::test]
+async fn an_offline_client_is_skipped_unless_a_copy_is_above_qos_0() {
+    let broker = Broker::new(Settings::default());
+    let offline = broker.subscriber("offline", &[]).await;
+    broker.subscribe_with(&offline, "+", (Qos::AtMostOnce, false), 1);
+    broker.subscribe_with(&offline, "t", (Qos::AtLeastOnce, false), 2);
+    broker.detach(&offline, 60);
+    let queue = |topic| broker.plan(publication(topic, b"1")).sessions[0].queue;
+    assert!(queue("u").is_skipped);
+    broker.publish(&broker.dispatch, "u", b"1");
+    assert_eq!(queue("u").messages, 0);
+    assert!(!queue("t").is_skipped);
+    broker.publish(&broker.dispatch, "t", b"1");
+    assert_eq!(queue("t").messages, 1);
 }
 
 #[tokio::test]
