@@ -12,6 +12,7 @@ pub(crate) mod rate_limits;
 mod record;
 pub(crate) mod sampler;
 pub(crate) mod spans;
+pub(crate) mod subscribe_check;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,7 +22,6 @@ use dunlin_auth::PrincipalDetails;
 use dunlin_codec::{Publish, Qos};
 use dunlin_journal::Change;
 use dunlin_net::Protocol;
-use dunlin_router::admission::{ResourceShortageDecisionInputs, Shortage, Verdict, decide};
 use dunlin_router::{CheckScope, Session};
 use dunlin_router::{MemoryPressure, Router};
 use dunlin_session::Server;
@@ -30,6 +30,7 @@ use dunlin_topic::TopicName;
 
 use crate::admission::Admission;
 use crate::listener::{ClientKind, ListenerContext};
+use crate::quotas::exceeds_tenant_quota;
 use crate::rate::recent::{RateKey, RecentRates};
 use crate::read_access::{ReadPermissions, identity};
 use crate::worker::trace::Traces;
@@ -180,14 +181,7 @@ impl Client {
         let Some(tenant) = self.rates.tenant() else {
             return Ok(());
         };
-        // Clearing a retained message frees space.
-        let may_take_space = if retain {
-            !payload.is_empty()
-        } else {
-            qos != Qos::AtMostOnce
-        };
-        let case = ResourceShortageDecisionInputs::of_client(Shortage::Tenant, may_take_space);
-        if decide(case) == Verdict::Refuse && tenant.account.is_full() {
+        if exceeds_tenant_quota(&tenant.account, qos, retain, payload) {
             tenant.account.refused_messages.add(1);
             return Err(PublishRefusal::TenantFull);
         }

@@ -74,9 +74,10 @@ pub use admission::bans::{
 };
 pub use admission::loans::LentSlot;
 pub use admission::{Admission, AdmissionError, AdmissionLimits, Admissions, ListenerAdmissions};
-pub use client::incidents::{TAKEOVER_EVENT, THROTTLED_EVENT};
+pub use client::incidents::{SUBSCRIBE_DENIED_EVENT, TAKEOVER_EVENT, THROTTLED_EVENT};
 pub use client::publish_check::{PermittedPublish, RefusedPublish, check_publish};
 pub use client::publish_refusal::PublishRefusal;
+pub use client::subscribe_check::check_subscribe;
 pub use client_filter::{
     AddressFilter, ClientFilter, FilterScan, FilteredClient, InvalidFilter, LabelCondition,
     MAX_LABEL_CONDITIONS, Pattern, PatternTooLong, contains_ignoring_case,
@@ -90,11 +91,11 @@ pub use listener::{
     BRIDGE_CLIENT_ID_PREFIX, ConnectEventNodeAndPort, ConnectionLimits, EventContent,
     ListenerContext, StreamKey, certificate_serial, is_reserved_client_id, revoke_certificate,
 };
-pub use quotas::TenantQuotas;
+pub use quotas::{TenantQuotas, exceeds_tenant_quota};
 pub use rate::RateLimit;
 pub use rate::rules::{RateRule, RateScope};
 pub use read_access::listeners::apply_read_permissions;
-pub use read_access::session_principal;
+pub use read_access::{session_listener, session_principal};
 pub use relays::{ConnectionState, OpenRelay, ParkedConnection, PausedRelay, Relays};
 pub use session_locator::{
     LocateError, PreAuthenticated, RevocationRequest, SessionLocation, SessionLocator,
@@ -102,6 +103,7 @@ pub use session_locator::{
 };
 pub use spans::{Span, SpanBuffer, SpanOperation, TraceParent};
 pub use stored_tenants::{stored_tenants, tenants_of_feeds};
+pub use subscriber::feeds::cause_of_loss;
 pub use will_rules::WillRules;
 pub use worker::samples::{SampleBatch, TopicSample};
 pub use worker::trace::{Trace, TraceFilter, TracedPacket, Traces};

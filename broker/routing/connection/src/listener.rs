@@ -46,6 +46,13 @@ impl ListenerContext {
         )
     }
 
+    /// Returns the options that a client would get if it connected now.
+    pub fn options_of(&self, client_id: &str) -> Arc<ServerOptions> {
+        let mut options = self.options.load_full();
+        Arc::make_mut(&mut options).mount_point = self.mount_point_of(client_id);
+        options
+    }
+
     /// Returns the newest revocation lists for the listener's clients. Empty without `tls.crl`.
     pub fn revocation_lists(&self) -> Arc<RevocationLists> {
         let tls = self.transport.tls();

@@ -3,7 +3,9 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use dunlin_codec::Qos;
 use dunlin_router::TenantAccount;
+use dunlin_router::admission::{ResourceShortageDecisionInputs, Shortage, Verdict, decide};
 
 use crate::rate::RateLimit;
 use crate::worker::budget::WorkBudget;
@@ -46,4 +48,22 @@ impl Drop for TenantSlot {
     fn drop(&mut self) {
         self.account.connections.subtract(1);
     }
+}
+
+/// Returns whether a message is refused because it may need storage, and its tenant has reached its quota.
+#[inline]
+pub fn exceeds_tenant_quota(
+    account: &TenantAccount,
+    qos: Qos,
+    retain: bool,
+    payload: &[u8],
+) -> bool {
+    // Clearing a retained message frees space.
+    let may_take_space = if retain {
+        !payload.is_empty()
+    } else {
+        qos != Qos::AtMostOnce
+    };
+    let case = ResourceShortageDecisionInputs::of_client(Shortage::Tenant, may_take_space);
+    decide(case) == Verdict::Refuse && account.is_full()
 }

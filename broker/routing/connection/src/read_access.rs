@@ -28,7 +28,7 @@ pub fn session_principal(session: &Session) -> Option<Principal> {
 }
 
 /// Returns the listener of a session's current or last client, if its rules restrict the client.
-pub(crate) fn session_listener(session: &Session) -> Option<Arc<ListenerContext>> {
+pub fn session_listener(session: &Session) -> Option<Arc<ListenerContext>> {
     let permissions = SessionAccess::of(session)?;
     ReadPermissions::downcast_from_read_access(&*permissions)?
         .listener

@@ -3,6 +3,7 @@
 use dunlin_topic::{MountPoint, SubscriptionBuf, TopicFilter};
 
 use crate::definition::{Catalog, FeedId, FeedKind};
+use crate::link::{Consumer, TopicMatcher};
 
 /// Parsed subscription with which a client consumes a queue or stream: `$queue/NAME[/FILTER]`, `$share/NAME/FILTER` or
 /// `$stream/NAME[@START][/FILTER]`. If no queue or stream with that name is declared, the subscription is an ordinary
@@ -72,6 +73,20 @@ impl Address {
             .map(|topic| topic.as_subscription().filter);
         TopicFilter::new_bounded(shared, usize::MAX)
             .is_ok_and(|shared| taken.any(|filter| filter.overlaps(shared)))
+    }
+
+    /// Returns the consumer as which a client with this address gets messages.
+    pub fn consumer(&self, client_id: &str) -> Consumer {
+        Consumer {
+            client_id: client_id.into(),
+            filter: self.filter.clone(),
+            tenant: self.tenant.clone(),
+        }
+    }
+
+    /// Returns whether a client with this address gets the stored messages that have this topic.
+    pub fn matches(&self, topic: &str) -> bool {
+        TopicMatcher::new(&self.consumer("")).matches_topic(|| topic)
     }
 
     /// Returns the addresses to which a consumer needs a link: each partition of a stream, or the whole queue.

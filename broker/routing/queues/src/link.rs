@@ -74,11 +74,17 @@ impl TopicMatcher {
     }
 
     pub fn matches(&self, message: &Message) -> bool {
+        self.matches_topic(|| message.topic())
+    }
+
+    /// Returns whether a topic matches. Calls `topic` only if the result depends on it.
+    #[inline]
+    pub fn matches_topic<'t>(&self, topic: impl FnOnce() -> &'t str) -> bool {
         match self {
             TopicMatcher::All => true,
-            TopicMatcher::Filter(filter) => TopicName::new_bounded(message.topic(), usize::MAX)
+            TopicMatcher::Filter(filter) => TopicName::new_bounded(topic(), usize::MAX)
                 .is_ok_and(|topic| filter.as_filter().matches(topic)),
-            TopicMatcher::Tenant(name) => tenant::of(message.topic()) == Some(name.as_str()),
+            TopicMatcher::Tenant(name) => tenant::of(topic()) == Some(name.as_str()),
             TopicMatcher::Nothing => false,
         }
     }

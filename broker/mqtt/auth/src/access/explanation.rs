@@ -60,7 +60,7 @@ impl AccessPolicy {
         principal: &Principal,
         subscription: &RequestedSubscription<'_>,
         feed: Option<TopicFilter<'_>>,
-    ) -> String {
+    ) -> Explanation {
         if self.needs_tenant_grant(principal, subscription.filter.as_str().as_bytes())
             && tenant_boundary::subscribe(&self.authorizers, principal, subscription)
                 == Decision::Deny
@@ -75,11 +75,12 @@ impl AccessPolicy {
             .is_some_and(|rules| rules.refuse_subscription(principal.names(), subscription, feed))
         {
             let (name, qos) = (self.granted_rules_name(), subscription.qos as u8);
-            return format!("{name} do not allow the whole filter with QoS {qos}");
+            let text = format!("{name} do not allow the whole filter with QoS {qos}");
+            return text.as_str().into();
         }
         let rule = self
             .acl_file()
             .and_then(|file| file.explain_refusal(principal, subscription));
-        rule.map_or_else(|| self.no_decision_reason(), |rule| rule.to_string())
+        rule.unwrap_or_else(|| self.no_decision_reason().as_str().into())
     }
 }

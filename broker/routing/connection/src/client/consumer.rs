@@ -132,11 +132,7 @@ impl Consumer {
         first_cursor: Option<Cursor>,
         opened_at_us: u64,
     ) -> Self {
-        let description = dunlin_queues::Consumer {
-            client_id: client_id.into(),
-            filter: address.filter.clone(),
-            tenant: address.tenant.clone(),
-        };
+        let description = address.consumer(client_id);
         let request = first_cursor.map_or_else(
             || role.build_open_request(&description),
             |it| Request::Read(description.clone(), it),

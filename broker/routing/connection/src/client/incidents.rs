@@ -2,7 +2,7 @@
 
 use std::mem::discriminant;
 
-use dunlin_auth::{Action, Decision, Principal, RequestedSubscription};
+use dunlin_auth::{Action, Principal};
 use dunlin_metrics::{Counter, DisconnectReason, Incident, WorkerCounters};
 use dunlin_queues::FeedId;
 use dunlin_router::MAX_EVENT_DETAILS_BYTES;
@@ -15,6 +15,9 @@ use crate::client::publish_refusal::{PublishRefusal, RefusedMessage, explain_acc
 use crate::close_reason::CloseReason;
 use crate::emqx_topics::{EMQX_TOPIC_EVENT, EmqxTopic};
 use crate::worker::turn::Turn;
+
+/// Event of the incident that is recorded when the access rules refuse a subscription.
+pub const SUBSCRIBE_DENIED_EVENT: &str = "subscribe denied";
 
 /// Event of the incident that is recorded when a new connection replaces one with the same client ID.
 pub const TAKEOVER_EVENT: &str = "connection taken over";
@@ -153,28 +156,16 @@ impl Client {
         });
     }
 
-    /// Logs and traces a subscription that the access rules refuse. `plugin` is the name of the plugin that has
-    /// decided, if any, and `feed` the topic of the queue or stream that the filter names.
+    /// Logs and traces a subscription that the access rules refuse.
     #[cold]
     pub fn report_subscription_denied(
         &self,
         turn: &mut Turn<'_, '_>,
-        subscription: &RequestedSubscription<'_>,
-        feed: Option<TopicFilter<'_>>,
-        decision: Decision,
-        plugin: Option<&str>,
+        filter: &str,
+        cause: impl Fn() -> String,
     ) {
-        let filter = subscription.filter.as_str();
-        let Permissions {
-            access, principal, ..
-        } = &self.permissions;
-        let cause = || match plugin {
-            Some(name) if decision == Decision::Unavailable => format!("plugin {name} failed"),
-            Some(name) => format!("plugin {name} denies it"),
-            None => access.explain_subscription(principal, subscription, feed),
-        };
         let counters = &turn.worker.counters;
-        self.report(counters, "subscribe denied", filter, filter, cause);
+        self.report(counters, SUBSCRIBE_DENIED_EVENT, filter, filter, &cause);
         let note = || format!("denied: {} ({filter})", cause());
         turn.trace_notes.add(note);
     }

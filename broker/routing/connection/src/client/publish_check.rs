@@ -164,8 +164,7 @@ pub fn check_publish(
     publish: &Publish<'_>,
     is_storage_low: bool,
 ) -> Result<PermittedPublish, RefusedPublish> {
-    let mut options = listener.options.load_full();
-    Arc::make_mut(&mut options).mount_point = listener.mount_point_of(principal.client_id());
+    let options = listener.options_of(principal.client_id());
     let access = listener.access.load();
     let principal = &clone_with_separate_plugin_time_counter(principal);
     let topic = options.mount_point.add_prefix(publish.topic);

@@ -11,11 +11,12 @@ use dunlin_auth::Decision;
 use dunlin_codec::{Properties, Qos, ReasonCode};
 use dunlin_journal::{Change, ProgressChange, StreamPosition};
 use dunlin_queues::{
-    Address, Answer, Cursor, FeedKind, InvalidStart, START_PROPERTY, Settings, Start, Starts,
+    Address, Answer, Catalog, Cursor, FeedKind, InvalidStart, START_PROPERTY, Settings, Start,
+    Starts,
 };
 use dunlin_router::MemoryPressure;
 use dunlin_router::ports::Urgency;
-use dunlin_session::{Failure, Identifiers};
+use dunlin_session::{Failure, Identifiers, ServerOptions};
 use dunlin_topic::{SubscriptionBuf, tenant};
 
 use crate::client::Client;
@@ -74,7 +75,7 @@ pub(super) fn check(
             return Err((ReasonCode::NotAuthorized, cause));
         }
     }
-    if let Some(cause) = cause_of_loss(client, turn.worker, &address, qos) {
+    if let Some(cause) = loss_by(client, turn.worker, &address, qos) {
         return Err((ReasonCode::ImplementationSpecificError, cause));
     }
     let others = client.consumers.iter().flat_map(|it| &it.list);
@@ -113,32 +114,31 @@ pub(super) fn check(
     Ok(Some(Consumption { address, start }))
 }
 
-/// Returns why a subscription would delete the messages of a queue without processing them, if it would.
-fn cause_of_loss(
-    client: &Client,
-    worker: &Worker,
+/// Returns why a client's subscription would delete the messages of a queue without processing them, if it would. Such a
+/// subscription gets no messages.
+pub fn cause_of_loss(
+    options: &ServerOptions,
+    client_id: &str,
+    catalog: &Catalog,
     address: &Address,
     qos: Qos,
 ) -> Option<&'static str> {
-    if is_qos_too_low(client, worker, address, qos) {
+    let needs_acknowledgements = catalog
+        .get(&address.id)
+        .is_some_and(|feed| matches!(&feed.settings, Settings::Queue(queue) if !queue.allow_qos0));
+    if needs_acknowledgements && qos.min(options.maximum_qos) == Qos::AtMostOnce {
         return Some(QOS_0_REFUSAL);
     }
     let filter = address.filter.as_deref().filter(|_| address.is_shared)?;
-    let is_unmatched = client.mqtt.options().mount_point.strip_prefix(filter) == "#"
-        && node_red::is_client_id(tenant::local(&client.session.client_id));
+    let is_unmatched = options.mount_point.strip_prefix(filter) == "#"
+        && node_red::is_client_id(tenant::local(client_id));
     is_unmatched.then_some(node_red::SHARED_WILDCARD_REFUSAL)
 }
 
-/// Returns whether a subscription with this QoS would consume a queue without acknowledgements, although the queue
-/// requires them.
-fn is_qos_too_low(client: &Client, worker: &Worker, address: &Address, qos: Qos) -> bool {
-    if qos.min(client.mqtt.options().maximum_qos) != Qos::AtMostOnce {
-        return false;
-    }
+fn loss_by(client: &Client, worker: &Worker, address: &Address, qos: Qos) -> Option<&'static str> {
+    let client_id = &client.session.client_id;
     let catalog = worker.feeds.catalog();
-    catalog
-        .get(&address.id)
-        .is_some_and(|feed| matches!(&feed.settings, Settings::Queue(queue) if !queue.allow_qos0))
+    cause_of_loss(client.mqtt.options(), client_id, &catalog, address, qos)
 }
 
 /// Returns whether a subscription would open links to several partitions although the memory is used up.
@@ -277,7 +277,7 @@ pub(crate) fn sync_consumers_with_subscriptions(
         };
         // The subscription can be older than the queue or its settings, so SUBSCRIBE may not have checked it.
         if let Some(state) = router.subscription_state(&client.session, &subscription)
-            && let Some(cause) = cause_of_loss(client, worker, &address, state.flags.qos())
+            && let Some(cause) = loss_by(client, worker, &address, state.flags.qos())
         {
             client.report_consumer_refused(&worker.counters, subscription.as_str(), cause);
             continue;

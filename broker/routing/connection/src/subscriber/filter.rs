@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use dunlin_auth::{Coverage, Decision, RequestedSubscription};
+use dunlin_auth::{Coverage, RequestedSubscription};
 use dunlin_codec::{Qos, ReasonCode, RetainHandling, SubscriptionOptions};
 use dunlin_metrics::Counter;
 use dunlin_router::{SubscribeOutcome, SubscribeRequest};
@@ -12,8 +12,8 @@ use dunlin_topic::{Subscription, SubscriptionBuf, TopicFilter};
 use crate::client::Client;
 use crate::client::filter_changes::{PendingSubscribe, RequestedFilter};
 use crate::client::permissions::Permissions;
-use crate::control_topic::{CONTROL_TOPIC_REFUSAL, is_control_topic};
-use crate::listener::ClientKind;
+use crate::client::subscribe_check::{LONG_FILTER_REFUSAL, SubscribeCheck, SubscribeRefusal};
+use crate::control_topic::CONTROL_TOPIC_REFUSAL;
 use crate::subscriber::feeds::{self, Consumption};
 use crate::worker::turn::Turn;
 
@@ -94,9 +94,7 @@ fn add_filter(
         }
     };
     let cause = match reason {
-        ReasonCode::TopicFilterInvalid => {
-            "the filter exceeds limits.topic_levels or limits.topic_length"
-        }
+        ReasonCode::TopicFilterInvalid => LONG_FILTER_REFUSAL,
         ReasonCode::QuotaExceeded => {
             "limits.subscriptions is reached, or topic filters exceed their share of limits.memory"
         }
@@ -127,34 +125,10 @@ fn subscribe_to(
             "No Local on a shared subscription [MQTT-3.8.3-4]",
         ));
     }
-    if share.is_some() && !client.mqtt.options().shared_subscriptions {
-        let cause = "shared subscriptions are disabled";
-        client.report_subscription_refused(turn, subscription.as_str(), cause);
-        return Ok(Some(ReasonCode::SharedSubscriptionsNotSupported));
-    }
-    // Refuse subscriptions to `$CONTROL/`. `mosquitto_ctrl` subscribes to its response topic first, and after a refusal
-    // it stops without sending its command.
-    let unmounted = client
-        .mqtt
-        .options()
-        .mount_point
-        .strip_prefix(filter.as_str());
-    if is_control_topic(unmounted) && client.kind == ClientKind::Ordinary {
-        counters.add(Counter::SubscribesDenied, 1);
-        subscribe.first_limit.get_or_insert(CONTROL_TOPIC_REFUSAL);
-        client.report_subscription_refused(turn, subscription.as_str(), CONTROL_TOPIC_REFUSAL);
-        return Ok(Some(ReasonCode::NotAuthorized));
-    }
     if client.mqtt.is_bridge() {
         options.no_local = share.is_none();
         options.retain_as_published = true;
     }
-    let subscribing = RequestedSubscription {
-        filter,
-        share,
-        qos: options.qos,
-        properties,
-    };
     let Permissions {
         access, principal, ..
     } = &client.permissions;
@@ -163,19 +137,38 @@ fn subscribe_to(
         .as_ref()
         .filter(|_| share.is_none())
         .map(|consumption| consumption.address.id.topic());
-    let feed = feed
-        .as_deref()
-        .and_then(|topic| TopicFilter::new(topic).ok());
-    let (decision, plugin) = access.decide_subscription(principal, &subscribing, feed);
-    let refusal = match decision {
-        Decision::Allow => None,
-        Decision::Unavailable => Some(ReasonCode::ImplementationSpecificError),
-        Decision::Deny | Decision::Next => Some(ReasonCode::NotAuthorized),
+    let check = SubscribeCheck {
+        options: client.mqtt.options(),
+        kind: client.kind,
+        access,
+        principal,
+        requested: RequestedSubscription {
+            filter,
+            share,
+            qos: options.qos,
+            properties,
+        },
+        feed: feed
+            .as_deref()
+            .and_then(|topic| TopicFilter::new(topic).ok()),
     };
-    if let Some(reason) = refusal {
-        counters.add(Counter::SubscribesDenied, 1);
-        client.report_subscription_denied(turn, &subscribing, feed, decision, plugin);
-        return Ok(Some(reason));
+    if let Some(refusal) = check.refusal() {
+        let cause = || check.explain(refusal).to_string();
+        match refusal {
+            SubscribeRefusal::Shared => {
+                client.report_subscription_refused(turn, subscription.as_str(), &cause());
+            }
+            SubscribeRefusal::ControlTopic => {
+                counters.add(Counter::SubscribesDenied, 1);
+                subscribe.first_limit.get_or_insert(CONTROL_TOPIC_REFUSAL);
+                client.report_subscription_refused(turn, subscription.as_str(), &cause());
+            }
+            SubscribeRefusal::Rules(..) => {
+                counters.add(Counter::SubscribesDenied, 1);
+                client.report_subscription_denied(turn, filter.as_str(), cause);
+            }
+        }
+        return Ok(Some(refusal.reason()));
     }
     options.qos = options.qos.min(client.mqtt.options().maximum_qos);
     let topic_filter_coverage = access.topic_filter_coverage(principal, filter);

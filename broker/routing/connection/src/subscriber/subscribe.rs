@@ -1,14 +1,13 @@
 //! Handling of SUBSCRIBE and UNSUBSCRIBE.
 
-use dunlin_codec::{Packet, ReasonCode, Subscribe, Unsubscribe};
+use dunlin_codec::{Packet, Subscribe, Unsubscribe};
 use dunlin_router::ports::Barrier;
-use dunlin_session::{Failure, ServerOptions};
-use dunlin_topic::{Subscription, SubscriptionBuf, TopicError};
 
 use crate::client::Client;
 use crate::client::filter_changes::{
     FilterChanges, PendingSubscribe, RemainingFilters, RequestedFilter,
 };
+use crate::client::subscribe_check::parse_subscription;
 use crate::close_reason::CloseReason;
 use crate::publisher::back_pressure::BackPressure;
 use crate::subscriber::filter::{add_next_filter, remove_filter};
@@ -175,27 +174,5 @@ fn withhold_output_until_subscriptions_are_durable(client: &Client, turn: &mut T
     if client.session.is_stored() {
         let recorded = turn.worker.router.last_recorded_log_position();
         turn.conditions.hold_for_commit(recorded);
-    }
-}
-
-/// Parses a subscription and adds the mount point. Returns `None` if the topic filter is too long or has too many
-/// levels.
-///
-/// # Errors
-/// The topic filter or the shared subscription is malformed.
-fn parse_subscription(
-    options: &ServerOptions,
-    text: &str,
-) -> Result<Option<SubscriptionBuf>, Failure> {
-    if text.len() > options.maximum_topic_bytes {
-        return Ok(None);
-    }
-    let subscription = Subscription::new_bounded(text, options.maximum_topic_levels);
-    match subscription
-        .and_then(|subscription| options.mount_point.add_prefix_to_subscription(subscription))
-    {
-        Ok(subscription) => Ok(Some(subscription)),
-        Err(TopicError::TooDeep | TopicError::TooLong) => Ok(None),
-        Err(error) => Err(Failure::new(ReasonCode::MalformedPacket, error.to_string())),
     }
 }
