@@ -1,18 +1,27 @@
 //! The API path `explain`, which reports whether a client's message would be delivered, and the reason.
 
-use dunlin_codec::{Connect, Qos, ReasonCode};
+mod deliveries;
+
+use dunlin_codec::{Connect, Properties, Qos, ReasonCode, SubscriptionOptions};
+use dunlin_testkit::fleet::Device;
+use dunlin_testkit::managed::{get, succeed};
 use dunlin_testkit::{Daemon, LISTENER};
 use serde_json::{Value, json};
 
 use crate::commands::dunlin;
+use crate::mqtt;
 
 const ACL: &str =
     "# Everybody here is a pump.\ntopic readwrite water/#\ntopic deny water/valve\n\nuser ada\n";
 
 fn daemon() -> Daemon {
+    with_acl(ACL, LISTENER)
+}
+
+fn with_acl(acl: &str, toml: &str) -> Daemon {
     let directory = tempfile::tempdir().expect("a directory");
-    std::fs::write(directory.path().join("acl"), ACL).expect("a file");
-    Daemon::prepared(directory, &format!("access.acl_file = \"acl\"\n{LISTENER}"))
+    std::fs::write(directory.path().join("acl"), acl).expect("a file");
+    Daemon::prepared(directory, &format!("access.acl_file = \"acl\"\n{toml}"))
 }
 
 fn explain(daemon: &Daemon, query: &str) -> Value {
@@ -210,4 +219,99 @@ fn rules_are_explained_without_a_session() {
     daemon.expect_status("/api/v1/clients/a", 404);
     expect("a devices/b/x", "STOP  Permission: acl: no rule");
     expect("a devices/a/x", "Line 3 of acl allows it.");
+}
+
+#[test]
+fn the_rule_that_refuses_a_subscription_is_named() {
+    let acl = "topic readwrite plant/#\nsubscribe deny plant/valve/cmd\nsubscribe deny-wildcards\n";
+    let daemon = with_acl(acl, LISTENER);
+    let mut wall = daemon.client("wall");
+    let filters = ["plant/valve/cmd", "plant/+"].map(|it| (it, SubscriptionOptions::default()));
+    let reasons = wall.subscribe_all(&filters, Properties::EMPTY);
+    assert_eq!(reasons, [ReasonCode::NotAuthorized; 2]);
+    let exact = explain(&daemon, "client=wall&action=receive&topic=plant/valve/cmd");
+    let (at, text) = outcome(&exact);
+    assert!(
+        at == Some(1) && text.starts_with("Line 2 of acl denies it."),
+        "{exact}"
+    );
+    assert_eq!(exact["steps"][1]["excerpt"]["line"], 2);
+    let (_, text) = outcome(&explain(
+        &daemon,
+        "client=wall&action=receive&topic=plant/flow",
+    ));
+    assert!(
+        text.contains("Its subscription to plant/+ was refused: acl:3:"),
+        "{text}"
+    );
+}
+
+#[test]
+fn the_topic_of_a_refusal_is_explained_behind_a_mount_point() {
+    let acl = "topic readwrite site/#\ntopic deny site/valve\n";
+    let daemon = with_acl(acl, &format!("{LISTENER}mount_point = \"site/\"\n"));
+    let mut pump = daemon.client("pump");
+    pump.publish("valve", b"open", Qos::AtLeastOnce);
+    assert_eq!(get(&daemon, "drops")["drops"][0]["topic"], "site/valve");
+    let rule = |query: &str| explain(&daemon, query)["steps"][1]["text"].take();
+    let denied = "Line 2 of acl denies it.";
+    assert_eq!(rule("client=pump&topic=site/valve&mounted=true"), denied);
+    assert_eq!(rule("client=pump&topic=valve"), denied);
+    // A client can repeat its mount point in a topic.
+    assert_eq!(
+        rule("client=pump&topic=site/valve"),
+        "Line 1 of acl allows it."
+    );
+}
+
+#[test]
+fn the_dashboard_is_no_recipient() {
+    let daemon = Daemon::with("");
+    let _pump = daemon.client("pump");
+    let (_, mut page) = mqtt::upgrade(&daemon, "Host: localhost\r\n");
+    let token = daemon.admin_token().expect("a token");
+    assert_eq!(mqtt::connect(&mut page, &token), ReasonCode::Success);
+    assert_eq!(
+        mqtt::subscribe(&mut page, "#"),
+        ReasonCode::granted(Qos::AtLeastOnce)
+    );
+    assert_eq!(
+        outcome(&explain(&daemon, "client=pump&topic=a")),
+        (Some(2), "No subscriptions match this topic.".into())
+    );
+}
+
+#[test]
+fn an_offline_client_misses_what_it_would_get_with_qos_0() {
+    for is_queued in [false, true] {
+        let daemon = Daemon::with(&format!("sessions.queue_qos0 = {is_queued}\n"));
+        let mut wall = Device::new("wall", "ada").persistent().connect(&daemon);
+        wall.subscribe("a", Qos::AtMostOnce);
+        wall.disconnect();
+        daemon.expect_metric("clients_connected", 0);
+        let _pump = daemon.client("pump");
+        for query in ["client=pump&topic=a", "client=wall&topic=a&action=receive"] {
+            let (at, text) = outcome(&explain(&daemon, query));
+            assert_eq!(at.is_none(), is_queued, "{text}");
+            assert_eq!(text.contains("misses the message"), !is_queued, "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_worker_with_qos_0_gets_nothing_from_a_queue() {
+    let daemon = Daemon::with("");
+    let mut worker = daemon.client("worker");
+    worker.subscribe("$queue/jobs", Qos::AtMostOnce);
+    succeed(
+        &daemon,
+        "PUT",
+        "queues/jobs",
+        &json!({ "topics": ["jobs/#"] }),
+    );
+    let (at, text) = outcome(&explain(
+        &daemon,
+        "client=worker&action=receive&topic=jobs/1",
+    ));
+    assert!(at.is_some() && text.contains("allow_qos0"), "{text}");
 }

@@ -91,7 +91,7 @@ fn publish(stream: &mut TcpStream) -> ReasonCode {
     exchange(stream, &Packet::Publish(publish)).puback().1
 }
 
-fn subscribe(stream: &mut TcpStream, filter: &str) -> ReasonCode {
+pub fn subscribe(stream: &mut TcpStream, filter: &str) -> ReasonCode {
     let options = SubscriptionOptions {
         qos: Qos::AtLeastOnce,
         ..SubscriptionOptions::default()

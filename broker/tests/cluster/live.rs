@@ -1,7 +1,8 @@
 //! Live events: each node reports the events of the whole cluster.
 
 use dunlin_codec::Qos;
-use dunlin_testkit::{Daemon, Events};
+use dunlin_testkit::fleet::Device;
+use dunlin_testkit::{Daemon, Events, Wait};
 use serde_json::{Value, json};
 
 use crate::nodes::three_nodes_with;
@@ -73,4 +74,22 @@ fn streams_from_other_nodes_end_when_their_token_is_revoked() {
     let settings = std::fs::read_to_string(nodes[0].file("dunlin.toml")).expect("a file");
     nodes[0].configure(&format!("admin.token = \"0123456789abcdef\"\n{settings}"));
     streams.into_iter().for_each(Events::expect_end);
+}
+
+#[test]
+fn an_explanation_knows_who_misses_a_message_on_another_node() {
+    let nodes = three_nodes_with(NAMES);
+    let _publisher = nodes[0].client("publisher");
+    let mut wall = Device::new("wall", "ada").persistent().connect(&nodes[1]);
+    wall.subscribe("a", Qos::AtMostOnce);
+    wall.subscribe("$share/g/b", Qos::AtMostOnce);
+    let expect = |arrives: bool| {
+        for topic in ["a", "b"] {
+            let path = format!("explain?client=publisher&topic={topic}");
+            Wait::seconds(30).matching(|| get(&nodes[0], &path), |it| it["arrives"] == arrives);
+        }
+    };
+    expect(true);
+    wall.disconnect();
+    expect(false);
 }

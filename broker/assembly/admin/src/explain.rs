@@ -1,10 +1,12 @@
 //! `explain`: checks step by step whether a message would be delivered, without publishing it.
 //!
-//! For a published message, the steps are the values with which the broker decides about real messages:
+//! The steps are the values with which the broker decides about real messages:
 //!
 //! ```text
-//!  client ─▶ permission                         ─▶ delivery
-//!            check_publish of dunlin-connection    Dispatch::plan of dunlin-router
+//!  publish   client ─▶ permission                           ─▶ delivery
+//!                      check_publish of dunlin-connection      Dispatch::plan of dunlin-router
+//!  receive   client ─▶ permission                           ─▶ receiving
+//!                      check_subscribe, AccessPolicy           QueueState of dunlin-router
 //! ```
 //!
 //! Other nodes that get the message list their subscribers, queues and bridges in reply to `GET recipients`.
@@ -14,6 +16,7 @@ mod consuming;
 mod delivery;
 mod emqx;
 mod permission;
+mod receiving;
 pub mod recipients;
 mod storing;
 
@@ -44,13 +47,20 @@ pub async fn explain(call: &Call) -> Answer<Explanation> {
         .is_ok_and(|(client, _)| client.session.is_none());
     let steps = match found {
         Ok((client, known)) => {
-            let mut steps = vec![
-                failing_bridge(&call.admin, client_id)
-                    .await
-                    .unwrap_or(known),
-            ];
+            let topic = if call.flag("mounted") == Some(true) {
+                client.mount_point().strip_prefix(topic)
+            } else {
+                topic
+            };
+            let bridge = failing_bridge(&call.admin, client_id).await;
+            let mut first = bridge.unwrap_or(known);
+            let mounted = client.mounted(topic);
+            if mounted != topic {
+                first.text += &format!(" Its topic {topic} is {mounted} in the broker.");
+            }
+            let mut steps = vec![first];
             steps.extend(if receives {
-                explain_receiving(&call.admin, &client, topic).await
+                receiving::steps(&call.admin, &client, topic).await
             } else {
                 publish_steps(call, &client, topic).await
             });
@@ -107,48 +117,12 @@ async fn publish_steps(call: &Call, client: &Client, topic: &str) -> Vec<Step> {
             message.publisher = session.id;
         }
         let plan = admin.dispatch.borrow_mut().plan(&message);
-        let mut nodes = vec![recipients::on_this_node(admin, &plan).await];
-        nodes.extend(recipients::on_other_nodes(call, &plan, topic.as_str()).await);
+        let here = recipients::on_this_node(admin, &message, &plan).await;
+        let mut nodes = recipients::on_other_nodes(call, &message, &plan, &here).await;
+        nodes.insert(0, here);
         let node_name = |store_id| recipients::node_name(admin, store_id);
         steps.extend(delivery::steps(&plan, &nodes, node_name));
     }
-    steps
-}
-
-/// Explains whether the client would receive a message on this topic.
-async fn explain_receiving(admin: &Admin, client: &Client, topic: &str) -> Vec<Step> {
-    let mut steps = Vec::new();
-    if let Some(address) = consuming::parse(topic) {
-        match admin.feeds.feeds.catalog().get(&address.id) {
-            Some(definition) => {
-                return consuming::explain_address(admin, client, &address, definition).await;
-            }
-            None => steps.push(consuming::undeclared(&address.id)),
-        }
-    } else {
-        steps.extend(consuming::undeclared_subscription(admin, client));
-        steps.extend(emqx::warn_subscriber(admin, client, topic));
-    }
-    let topic = client.mounted(topic);
-    let Ok(topic) = TopicName::new_bounded(&topic, usize::MAX) else {
-        let text = "The topic name is too long with the listener's mount point.";
-        return vec![Step::new("Topic", false, text)];
-    };
-    steps.push(permission::explain_receive_permission(client, topic).await);
-    if let Some(through_feed) = consuming::explain_topic(admin, client, topic).await {
-        steps.extend(through_feed);
-        return steps;
-    }
-    let Some(session) = &client.session else {
-        let text = "Not checked. The client gets the message only if it connects and subscribes to the topic first.";
-        steps.push(Step::with_delivery_problem("Subscriptions", true, text));
-        return steps;
-    };
-    let bridges = bridge_state::all(admin);
-    let bridge = bridges
-        .iter()
-        .find(|it| it.client_id() == *session.client_id);
-    steps.extend(delivery::to_client(&admin.router, session, topic, bridge));
     steps
 }
 
@@ -163,10 +137,23 @@ pub fn best_reply(answers: NodeReplies) -> Answer<Explanation> {
     let length = |it: &Explanation| it.steps.first().map(|step| step.text.len());
     let all = || answers.replies.iter().filter_map(NodeReply::parse);
     let best = all().find(has_session).or_else(|| all().find(is_known));
-    let Some(best) = best.or_else(|| all().max_by_key(length)) else {
+    let Some(mut best) = best.or_else(|| all().max_by_key(length)) else {
         let error = answers.replies.last().and_then(NodeReply::error);
         return Err(error.map_or_else(|| answers.first_success(), |it| reply::bad_request(&it)));
     };
-    let missing = Some(answers.missing);
-    Ok(Explanation { missing, ..best })
+    let failed = answers.replies.iter().filter(|it| !it.status.is_success());
+    let mut missing = answers.missing;
+    missing.extend(failed.map(|it| it.node.clone()));
+    if best.stops_at == Some(0)
+        && !missing.is_empty()
+        && let Some(step) = best.steps.first_mut()
+    {
+        step.text = format!(
+            "The client may have a session on {}. The other nodes say: {}",
+            missing.join(", "),
+            step.text
+        );
+    }
+    best.missing = Some(missing);
+    Ok(best)
 }

@@ -15,7 +15,7 @@ pub const EXPLAIN: Operation<(), Explanation> = Operation::get(
 pub const RECIPIENTS: Operation<(), Recipients> = Operation::get("list_recipients", "recipients",
     "Clients, bridges, webhooks, queues and streams on one node that get a message, with the state of their queues",
 )
-.parameters(&[TOPIC, NODE]);
+.parameters(&[TOPIC, QOS, NODE]);
 
 pub const COUNT_READERS: Operation<Anything, Anything> = Operation::post(
     "count_recipients",
@@ -33,6 +33,8 @@ const PARAMETERS: &[Parameter] = &[
         "Topic name as the client uses it; with the action receive also `$queue/NAME` or `$stream/NAME`, which a topic may follow",
     )
     .required(),
+    Parameter::flag("mounted", "Remove the client's mount point or tenant from the start of `topic`, as other answers of the API have it",
+    ),
     Parameter::new(
         "action",
         ParameterType::OneOf(&["publish", "receive"]),
@@ -50,6 +52,11 @@ const TOPIC: Parameter = Parameter::new(
     "Topic name, with any mount point",
 )
 .required();
+const QOS: Parameter = Parameter::new(
+    "qos",
+    ParameterType::OneOf(&["0", "1"]),
+    "QoS of the message; default 1",
+);
 
 responses! {
     /// Results of the checks on a message's way from publisher to subscriber.
@@ -95,12 +102,15 @@ responses! {
         pub lines: Vec<String>,
     }
 
-    /// Subscribers on one node that have a matching subscription which is not shared.
+    /// Subscribers on one node that have a matching subscription, apart from the dashboard.
     pub struct Recipients {
         /// Name of the node that has these subscribers. Set by the node that has requested the list, and never
         /// serialized.
         #[serde(skip)]
         pub node: Option<String>,
+        /// Whether the node hasn't replied, so that its subscribers are unknown. Never serialized.
+        #[serde(skip)]
+        pub is_silent: bool,
         /// Some of the clients: those with full or dropping queues, then offline ones, then those with the longest queues.
         pub clients: Vec<ClientQueue>,
         /// Number of clients, including those that aren't listed.
@@ -113,6 +123,11 @@ responses! {
         pub denied: Vec<String>,
         /// Declared queues and streams whose filters match the topic.
         pub queues_and_streams: Vec<Storing>,
+    } optional {
+        /// Client IDs of offline subscribers that miss the message, because they would get it with QoS 0.
+        pub offline_qos0: Option<Vec<String>>,
+        /// Shared subscriptions with a member on this node that can take the message.
+        pub shared: Option<Vec<String>>,
     }
 
     /// Outcome of a message in a declared queue or stream whose filters match its topic.

@@ -18,7 +18,7 @@ use dunlin_connection::{
 };
 use dunlin_net::{AcceptedConnection, Transport};
 use dunlin_process::workers::Workers;
-use dunlin_router::Router;
+use dunlin_router::{Router, Session};
 use dunlin_session::ServerOptions;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
@@ -91,6 +91,12 @@ impl MqttEndpoint {
         self.context.access.store(Arc::new(access));
     }
 
+    /// Returns whether a session's client has connected through this endpoint. A listener can have the same name.
+    pub(crate) fn serves(&self, session: &Session) -> bool {
+        let listener = session.client_info().listener;
+        listener.is_some_and(|name| Arc::ptr_eq(&name, &self.context.name))
+    }
+
     /// Disconnects the MQTT clients whose token was valid `before`, but no longer is.
     pub(super) fn disconnect_revoked(
         &self,
@@ -104,10 +110,7 @@ impl MqttEndpoint {
         }
         let is_valid = |user: Option<&str>| user.is_some_and(|user| !revoked.contains(user));
         for session in router.list_sessions(usize::MAX) {
-            let info = session.client_info();
-            let listener = info.listener.as_ref();
-            let is_ours = listener.is_some_and(|name| Arc::ptr_eq(name, &self.context.name));
-            if is_ours && !is_valid(info.user.as_deref()) {
+            if self.serves(&session) && !is_valid(session.client_info().user.as_deref()) {
                 dunlin_router::revoke(
                     router,
                     &session,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dunlin_api::explain::Step;
 use dunlin_auth::{Login, Principal, PrincipalDetails};
-use dunlin_connection::{ListenerContext, session_principal};
+use dunlin_connection::{ListenerContext, session_listener, session_principal};
 use dunlin_metrics::Incident;
 use dunlin_router::Session;
 use dunlin_topic::{MountPoint, tenant};
@@ -50,8 +50,7 @@ pub async fn find(admin: &Admin, client_id: &str) -> Result<(Client, Step), Step
         return find_in_recent_refusals(admin, client_id);
     };
     let info = session.client_info();
-    let listener = info.listener.as_deref();
-    let listener = listener.and_then(|name| admin.listeners.borrow().find_context(name));
+    let listener = listener_of(admin, &session);
     let as_whom = describe_user(admin.listeners.borrow().user_of(&session).as_deref());
     let from = match (info.address(), info.shown_listener()) {
         (Some(address), Some(name)) => format!("from {} on listener {name}, ", address.ip()),
@@ -83,6 +82,14 @@ pub async fn find(admin: &Admin, client_id: &str) -> Result<(Client, Step), Step
         listener,
     };
     Ok((client, Step::new(TITLE, true, text)))
+}
+
+/// Returns the listener whose rules apply to a session, or `None` if it is closed or unknown.
+pub fn listener_of(admin: &Admin, session: &Session) -> Option<Arc<ListenerContext>> {
+    session_listener(session).or_else(|| {
+        let name = session.client_info().listener?;
+        admin.listeners.borrow().find_context(&name)
+    })
 }
 
 /// Describes a hypothetical client with this client ID and user name on a listener, by default the first one.

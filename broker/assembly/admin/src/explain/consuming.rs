@@ -1,10 +1,11 @@
 //! Checks whether a client gets messages from a declared queue or stream.
 
 use dunlin_api::explain::Step;
-use dunlin_connection::EmqxTopic;
+use dunlin_codec::Qos;
+use dunlin_connection::{EmqxTopic, cause_of_loss};
 use dunlin_queues::{Address, Catalog, Definition, FeedId};
 use dunlin_text::display::capitalize;
-use dunlin_topic::{MountPoint, SubscriptionBuf, TopicFilter, TopicName, tenant};
+use dunlin_topic::{MountPoint, SubscriptionBuf, TopicName};
 
 use super::client::Client;
 use super::permission;
@@ -51,10 +52,11 @@ pub fn undeclared_subscription(admin: &Admin, client: &Client) -> Option<Step> {
 }
 
 /// Explains whether the client may consume the queue or stream in `address`, and whether it would receive the topic in
-/// `address` from there.
+/// `address` from there. `filter` is the text of the address.
 pub async fn explain_address(
     admin: &Admin,
     client: &Client,
+    filter: &str,
     address: &Address,
     definition: &Definition,
 ) -> Vec<Step> {
@@ -69,23 +71,23 @@ pub async fn explain_address(
     };
     let mut steps = vec![declared, permission_step(client, id).await];
     if let Some(topic) = topic {
-        steps.push(permission::explain_receive_permission(client, topic).await);
+        steps.push(permission::explain_receive_permission(client, topic, Qos::AtLeastOnce).await);
     }
     let mut own = subscriptions(admin, client, &catalog).into_iter();
     let found = own.find(|(_, it)| {
         (it.as_ref())
-            .is_some_and(|it| it.id == *id && topic.is_none_or(|topic| address_matches(it, topic)))
+            .is_some_and(|it| it.id == *id && topic.is_none_or(|topic| it.matches(topic.as_str())))
     });
-    steps.push(match found {
-        Some((subscription, _)) => subscription_step(client, &subscription, id),
-        None => {
-            let text = format!(
-                "The client gets messages once it subscribes to {}.",
-                id.topic()
-            );
-            Step::with_delivery_problem(SUBSCRIPTIONS, true, text)
-        }
-    });
+    if let Some((subscription, Some(own))) = found {
+        steps.push(subscription_step(admin, client, &subscription, &own));
+    } else {
+        steps.extend(permission::explain_subscribe_refusal(client, filter, Some(id)).await);
+        let text = format!(
+            "The client gets messages once it subscribes to {}.",
+            id.topic()
+        );
+        steps.push(Step::with_delivery_problem(SUBSCRIPTIONS, true, text));
+    }
     steps
 }
 
@@ -103,16 +105,16 @@ pub async fn explain_topic(
                 .get(&it.id)
                 .is_some_and(|it| definition_matches(it, topic))
         };
-        match address.filter(|it| is_taken(it) && address_matches(it, topic)) {
-            Some(address) => found = found.or(Some((subscription, address.id))),
+        match address.filter(|it| is_taken(it) && it.matches(topic.as_str())) {
+            Some(address) => found = found.or(Some((subscription, address))),
             None if subscription.as_subscription().filter.matches(topic) => return None,
             None => {}
         }
     }
-    let (subscription, id) = found?;
+    let (subscription, address) = found?;
     Some(vec![
-        permission_step(client, &id).await,
-        subscription_step(client, &subscription, &id),
+        permission_step(client, &address.id).await,
+        subscription_step(admin, client, &subscription, &address),
     ])
 }
 
@@ -137,7 +139,7 @@ fn subscriptions(
 async fn permission_step(client: &Client, id: &FeedId) -> Step {
     let topic = id.topic();
     let name = TopicName::new(&topic).expect("valid names have no wildcards");
-    let step = permission::explain_receive_permission(client, name).await;
+    let step = permission::explain_receive_permission(client, name, Qos::AtMostOnce).await;
     Step {
         title: "Permission to consume".into(),
         text: format!("The client must be allowed to read {topic}. {}", step.text),
@@ -145,11 +147,25 @@ async fn permission_step(client: &Client, id: &FeedId) -> Step {
     }
 }
 
-fn subscription_step(client: &Client, subscription: &SubscriptionBuf, id: &FeedId) -> Step {
-    let text = format!(
-        "The subscription {} consumes the {id}.",
-        subscription.as_str()
-    );
+fn subscription_step(
+    admin: &Admin,
+    client: &Client,
+    subscription: &SubscriptionBuf,
+    address: &Address,
+) -> Step {
+    let name = subscription.as_str();
+    if let (Some(session), Some(listener)) = (&client.session, &client.listener)
+        && let Some(flags) = admin.router.subscription_flags(session, subscription)
+    {
+        let options = listener.options_of(&session.client_id);
+        let catalog = admin.feeds.feeds.catalog();
+        let cause = cause_of_loss(&options, &session.client_id, &catalog, address, flags.qos());
+        if let Some(cause) = cause {
+            let text = format!("The subscription {name} gets no messages: {cause}.");
+            return Step::new(SUBSCRIPTIONS, false, text);
+        }
+    }
+    let text = format!("The subscription {name} consumes the {}.", address.id);
     if client.session.as_ref().is_some_and(|it| it.is_connected()) {
         Step::new(SUBSCRIPTIONS, true, text)
     } else {
@@ -161,13 +177,4 @@ fn subscription_step(client: &Client, subscription: &SubscriptionBuf, id: &FeedI
 fn definition_matches(definition: &Definition, topic: TopicName<'_>) -> bool {
     let mut filters = definition.topics.iter();
     filters.any(|it| it.as_subscription().filter.matches(topic))
-}
-
-fn address_matches(address: &Address, topic: TopicName<'_>) -> bool {
-    if address.tenant.is_some() {
-        return tenant::of(topic.as_str()) == address.tenant.as_deref();
-    }
-    (address.filter.as_deref()).is_none_or(|filter| {
-        TopicFilter::new_bounded(filter, usize::MAX).is_ok_and(|it| it.matches(topic))
-    })
 }

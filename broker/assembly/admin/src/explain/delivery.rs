@@ -1,44 +1,40 @@
 //! Describes which subscribers get a message, whether their queues have room, and whether bridges forward it.
 
-use std::sync::Arc;
-
 use dunlin_api::explain::{BridgeDelivery, ClientQueue, Recipients, Step};
 use dunlin_router::admission::Verdict;
-use dunlin_router::{NodeDeliveryState, Router, RoutingPlan, Session, ShareTarget};
+use dunlin_router::{NodeDeliveryState, PlannedGroup, RoutingPlan, ShareTarget};
 use dunlin_text::display::format_thousands;
-use dunlin_topic::TopicName;
 
-use super::recipients::{QUEUE_FULL, QUEUE_LIMITS, reaches_a_group, to_bridge};
+use super::recipients::{QUEUE_FULL, QUEUE_LIMITS, serves};
 use super::storing;
-use crate::bridge_state::BridgeState;
-use crate::queue_state::{BACK_PRESSURE_TEXT, ClientQueueState};
+use crate::queue_state::BACK_PRESSURE_TEXT;
 use crate::verdicts;
 
 /// Maximum number of subscribers listed by name.
 const MAX_NAMED: usize = 5;
 const BRIDGES_TITLE: &str = "Bridges and webhooks";
+/// End of a sentence about an offline client whose queue takes the message.
+pub const OFFLINE_TEXT: &str = "is offline and gets the message after reconnecting. Messages with QoS 0 wait only with \
+                                sessions.queue_qos0.";
+/// End of a sentence about an offline client whose queue doesn't take the message.
+pub const SKIPPED_TEXT: &str = "is offline and misses the message, because it would get it with QoS 0 \
+                                (sessions.queue_qos0).";
 
 /// Returns the steps from routing to delivery. `nodes` contains the recipients on this node and on the other nodes that
-/// have listed theirs. `node_name` returns the name of the node with a session store.
+/// were asked. `node_name` returns the name of the node with a session store.
 pub fn steps(
     plan: &RoutingPlan,
     nodes: &[Recipients],
     node_name: impl Fn(u16) -> String,
 ) -> Vec<Step> {
-    let (mut down, mut unchecked) = (Vec::new(), Vec::new());
-    let mut refusing = Vec::new();
-    for node in &plan.nodes {
-        let name = node_name(node.store_id);
-        if node.state == NodeDeliveryState::Refused {
-            refusing.push(name.clone());
-        }
-        if node.state == NodeDeliveryState::Dropped {
-            down.push(name);
-        } else if !nodes.iter().any(|it| it.node.as_ref() == Some(&name)) {
-            unchecked.push(name);
-        }
-    }
-    let reaches_unknown = reaches_a_group(plan) || !unchecked.is_empty();
+    let names_of = |state: NodeDeliveryState| -> Vec<String> {
+        let found = plan.nodes.iter().filter(|node| node.state == state);
+        found.map(|node| node_name(node.store_id)).collect()
+    };
+    let down = names_of(NodeDeliveryState::Dropped);
+    let refusing = names_of(NodeDeliveryState::Refused);
+    let reaches_unknown = nodes.iter().any(|it| it.is_silent)
+        || plan.groups.iter().any(|group| is_served(group, nodes));
     let mut of_full_queues = nodes
         .iter()
         .flat_map(|it| &it.clients)
@@ -46,7 +42,7 @@ pub fn steps(
     let reaches_clients = nodes.iter().any(|it| it.full_queues < it.total_clients)
         || of_full_queues.any(verdicts::is_queued);
     let bridges: Vec<_> = nodes.iter().flat_map(|it| &it.bridges).collect();
-    let mut steps = vec![subscribers(plan, nodes, &down, &unchecked)];
+    let mut steps = vec![subscribers(plan, nodes, &down)];
     if !refusing.is_empty() {
         let text = format!(
             "The queue for {} is full, so the message is refused and reaches no subscriber. Start or remove nodes that are \
@@ -54,6 +50,14 @@ pub fn steps(
             refusing.join(", ")
         );
         steps.push(Step::with_delivery_problem("Other nodes", false, text));
+        return steps;
+    }
+    if let Some(group) = plan.groups.iter().find(|group| refuses(group, nodes)) {
+        let text = format!(
+            "The message is refused (0x97), and no subscriber gets it, because the queues of all members of {} are full.",
+            group.subscription
+        );
+        steps.push(Step::new("Queues", false, text));
         return steps;
     }
     let feeds: Vec<_> = nodes.iter().flat_map(|it| &it.queues_and_streams).collect();
@@ -82,6 +86,19 @@ pub fn steps(
     steps
 }
 
+/// Returns whether a member of a shared subscription on any node can take the message.
+fn is_served(group: &PlannedGroup, nodes: &[Recipients]) -> bool {
+    nodes.iter().any(|node| serves(node, group))
+}
+
+/// Returns whether a shared subscription makes the broker refuse the message, because its members have no room.
+fn refuses(group: &PlannedGroup, nodes: &[Recipients]) -> bool {
+    let ShareTarget::Member(member) = &group.target else {
+        return false;
+    };
+    matches!(member.queue.verdict, Some((Verdict::Refuse, _))) && !is_served(group, nodes)
+}
+
 /// Returns what happens to a new message for a client whose queue is full, or `None` if the queue has room.
 fn verdict_of(queue: &ClientQueue) -> Option<Verdict> {
     // The other node may have sent a verdict that this one doesn't know.
@@ -102,7 +119,7 @@ fn name_with_node(recipients: &Recipients, name: &str) -> String {
 }
 
 /// Describes whether bridges and webhooks forward a message. Returns `None` if none of them gets it.
-fn bridges_step(bridges: &[&BridgeDelivery], reaches_others: bool) -> Option<Step> {
+pub fn bridges_step(bridges: &[&BridgeDelivery], reaches_others: bool) -> Option<Step> {
     let texts: Vec<_> = bridges.iter().map(|it| it.text.as_str()).collect();
     if bridges.iter().all(|it| it.obstacle.is_none()) {
         return (!bridges.is_empty()).then(|| Step::new(BRIDGES_TITLE, true, texts.join(" ")));
@@ -125,14 +142,8 @@ fn bridges_step(bridges: &[&BridgeDelivery], reaches_others: bool) -> Option<Ste
     ))
 }
 
-/// Lists the subscribers that get a message. The nodes in `down` don't get it, and the subscribers of those in
-/// `unchecked` are unknown.
-fn subscribers(
-    plan: &RoutingPlan,
-    nodes: &[Recipients],
-    down: &[String],
-    unchecked: &[String],
-) -> Step {
+/// Lists the subscribers that get a message. The nodes in `down` don't get it.
+fn subscribers(plan: &RoutingPlan, nodes: &[Recipients], down: &[String]) -> Step {
     const TITLE: &str = "Subscribers";
     let (mut names, mut excluded, mut unlisted) = (Vec::new(), Vec::new(), 0);
     for name in down {
@@ -140,7 +151,8 @@ fn subscribers(
             "Clients on {name} do not get the message, because the node is down."
         ));
     }
-    for name in unchecked {
+    let silent = nodes.iter().filter(|node| node.is_silent);
+    for name in silent.filter_map(|node| node.node.as_ref()) {
         names.push(format!("clients on {name}"));
         excluded.push(format!(
             "Queues and bridges on {name} could not be checked."
@@ -168,6 +180,10 @@ fn subscribers(
             let name = name_with_node(node, client_id);
             excluded.push(format!("{name} may not read this topic."));
         }
+        for client_id in node.offline_qos0.iter().flatten() {
+            let name = name_with_node(node, client_id);
+            excluded.push(format!("{name} {SKIPPED_TEXT}"));
+        }
     }
     for session in plan.sessions.iter().filter(|it| it.qos.is_none()) {
         let client_id = &session.client_id;
@@ -177,10 +193,12 @@ fn subscribers(
     }
     for group in &plan.groups {
         let subscription = &group.subscription;
-        if group.target == ShareTarget::Unavailable {
-            excluded.push(format!("No member of {subscription} is available."));
-        } else {
+        if is_served(group, nodes) {
             names.push(format!("one member of {subscription}"));
+        } else {
+            excluded.push(format!(
+                "No member of {subscription} can take the message: they may not read it, or are offline or full."
+            ));
         }
     }
     let more = unlisted + names.len().saturating_sub(MAX_NAMED);
@@ -197,8 +215,15 @@ fn subscribers(
         )],
     };
     sentences.extend(excluded.into_iter().take(MAX_NAMED));
-    let mut bridges = nodes.iter().flat_map(|node| &node.bridges);
-    if down.is_empty() && unchecked.is_empty() && bridges.all(|it| it.obstacle.is_none()) {
+    let has_problem = |node: &Recipients| {
+        node.is_silent
+            || node
+                .offline_qos0
+                .as_ref()
+                .is_some_and(|ids| !ids.is_empty())
+            || node.bridges.iter().any(|it| it.obstacle.is_some())
+    };
+    if down.is_empty() && !nodes.iter().any(has_problem) {
         Step::new(TITLE, !names.is_empty(), sentences.join(" "))
     } else {
         Step::with_delivery_problem(TITLE, !names.is_empty(), sentences.join(" "))
@@ -277,9 +302,7 @@ fn explain_subscriber_queues(
         return Some(Step::with_delivery_problem(TITLE, true, text));
     }
     if let Some((offline, _)) = clients().find(|(_, it)| !it.connected) {
-        let text = format!(
-            "{offline} is offline and gets the message after reconnecting, unless it has QoS 0."
-        );
+        let text = format!("{offline} {OFFLINE_TEXT}");
         return Some(Step::with_delivery_problem(TITLE, true, text));
     }
     let text = match queue.queued_messages {
@@ -291,86 +314,6 @@ fn explain_subscriber_queues(
         ),
     };
     Some(Step::new(TITLE, true, text))
-}
-
-/// Checks the delivery of a message to one client. `bridge` is set if the client is a bridge or webhook.
-pub fn to_client(
-    router: &Router,
-    session: &Arc<Session>,
-    topic: TopicName<'_>,
-    bridge: Option<&BridgeState>,
-) -> Vec<Step> {
-    const TITLE: &str = "Subscriptions";
-    let all = router.subscriptions_of(session);
-    let matching = all
-        .iter()
-        .find(|subscription| subscription.as_subscription().filter.matches(topic));
-    let Some(matching) = matching else {
-        let text = match &all[..] {
-            [] => "The client has no subscriptions.".to_owned(),
-            [only] => format!(
-                "The client's only subscription, {}, does not match this topic.",
-                only.as_str()
-            ),
-            all => format!(
-                "None of the client's {} subscriptions matches this topic.",
-                format_thousands(all.len() as u64)
-            ),
-        };
-        return vec![Step::new(TITLE, false, text)];
-    };
-    let text = match matching.as_subscription().share {
-        Some(_) => format!(
-            "{} matches. Each message goes to one member of the group.",
-            matching.as_str()
-        ),
-        None => format!("The subscription {} matches.", matching.as_str()),
-    };
-    if let Some(bridge) = bridge {
-        let forwarded = bridges_step(&[&to_bridge(bridge, false)], false);
-        let matches = Step::new(TITLE, true, text);
-        return [matches].into_iter().chain(forwarded).collect();
-    }
-    let queue = ClientQueueState::read(router, session);
-    vec![
-        Step::new(TITLE, true, text),
-        queue_of_client(&queue, session.is_connected()),
-    ]
-}
-
-/// Describes whether a message fits into the queue of one client, and when the client gets it.
-fn queue_of_client(queue: &ClientQueueState, is_connected: bool) -> Step {
-    const TITLE: &str = "Queue";
-    let waiting = format_thousands(queue.messages as u64);
-    let (percent, setting) = queue.nearest_limit();
-    if queue.verdict == Some(Verdict::Wait) {
-        let text =
-            format!("The queue is full with {waiting} messages ({setting}). {BACK_PRESSURE_TEXT}");
-        Step::with_delivery_problem(TITLE, true, text)
-    } else if let Some(verdict) = queue.verdict {
-        let effect = verdicts::effect(verdict);
-        let text = format!("The queue is full with {waiting} messages, and {effect} ({setting}).");
-        Step::with_delivery_problem(TITLE, verdicts::is_queued(verdict), text)
-    } else if queue.is_dropping() {
-        let text = format!(
-            "The queue keeps filling up, and then drops new messages ({setting}). Queued: {waiting}. Dropped so far: {}.",
-            format_thousands(queue.dropped())
-        );
-        Step::with_delivery_problem(TITLE, true, text)
-    } else if !is_connected {
-        let text =
-            "The client is offline and gets the message after reconnecting, unless it has QoS 0.";
-        Step::with_delivery_problem(TITLE, true, text)
-    } else if queue.is_nearly_full() {
-        let text =
-            format!("The queue is nearly full: {waiting} messages use {percent} % of {setting}.");
-        Step::with_delivery_problem(TITLE, true, text)
-    } else if queue.messages > 0 {
-        let text = format!("Delayed: {waiting} messages are queued before it.");
-        Step::new(TITLE, true, text)
-    } else {
-        Step::new(TITLE, true, "Delivered immediately.")
-    }
 }
 
 #[cfg(test)]

@@ -6,10 +6,12 @@ use dunlin_api::explain::{Excerpt, Step};
 use dunlin_auth::{AccessRequest, AclFile, Action, Decision, Explanation};
 use dunlin_codec::{Publish, Qos};
 use dunlin_config::schema::text_file::read_text_up_to;
-use dunlin_connection::{PermittedPublish, PublishRefusal, check_publish};
+use dunlin_connection::{
+    PermittedPublish, PublishRefusal, check_publish, check_subscribe, exceeds_tenant_quota,
+};
+use dunlin_queues::FeedId;
 use dunlin_reconciler::message_limits::refusal_on_full_disk;
 use dunlin_router::Router;
-use dunlin_router::admission::{ResourceShortageDecisionInputs, Shortage, Verdict, decide};
 use dunlin_text::display::{capitalize, format_bytes};
 use dunlin_topic::{TopicName, tenant};
 
@@ -61,8 +63,7 @@ pub async fn explain_publish_permission(
 pub fn explain_tenant_quota_refusal(router: &Router, client: &Client, qos: Qos) -> Option<Step> {
     let name = tenant::of(client.principal.client_id())?;
     let account = router.tenants().account(name);
-    let case = ResourceShortageDecisionInputs::of_client(Shortage::Tenant, qos != Qos::AtMostOnce);
-    if !account.is_full() || decide(case) != Verdict::Refuse {
+    if !exceeds_tenant_quota(&account, qos, false, PLACEHOLDER_PAYLOAD) {
         return None;
     }
     let [used, quota] = [account.stored_bytes(), account.quota()?].map(format_bytes);
@@ -73,12 +74,29 @@ pub fn explain_tenant_quota_refusal(router: &Router, client: &Client, qos: Qos) 
     Some(Step::new("Tenant quota", false, text))
 }
 
-/// Checks whether the client may receive messages from a topic, which includes the listener's mount point.
-pub async fn explain_receive_permission(client: &Client, topic: TopicName<'_>) -> Step {
+/// Returns a failed step if the client may not subscribe to exactly this topic, which is the name that the client uses.
+/// `feed` is the declared queue or stream that the topic names.
+pub async fn explain_subscribe_refusal(
+    client: &Client,
+    topic: &str,
+    feed: Option<&FeedId>,
+) -> Option<Step> {
+    let listener = client.listener.as_ref()?;
+    let reason = check_subscribe(listener, &client.principal, topic, feed).err()?;
+    let mut step = decision_step("Permission to subscribe", false, reason).await;
+    step.text += " This is about a subscription to exactly this topic. The client has no other that matches.";
+    Some(step)
+}
+
+/// Checks whether the client may receive messages with this QoS from a topic, which includes the listener's mount point.
+pub async fn explain_receive_permission(client: &Client, topic: TopicName<'_>, qos: Qos) -> Step {
     let Some(listener) = &client.listener else {
         return unknown_listener();
     };
-    let question = AccessRequest::new(Action::Receive, topic);
+    let question = AccessRequest {
+        qos,
+        ..AccessRequest::new(Action::Receive, topic)
+    };
     let access = listener.access.load_full();
     let allowed = access.authorize(&client.principal, &question).decision == Decision::Allow;
     let reason = access.explain(&client.principal, &question);

@@ -1,6 +1,7 @@
 //! Finds the clients, bridges, webhooks, queues and streams that get a message, on this node and on others.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dunlin_api::explain::{BridgeDelivery, ClientQueue, RECIPIENTS, Recipients};
@@ -8,13 +9,15 @@ use dunlin_codec::Qos;
 use dunlin_queues::FeedId;
 use dunlin_router::admission::{Shortage, Verdict};
 use dunlin_router::{
-    NodeDeliveryState, PlannedSession, Publication, RoutingPlan, ShareTarget, is_feed_client_id,
+    NodeDeliveryState, Origin, PlannedGroup, PlannedSession, Publication, QueueState, RoutingPlan,
+    ShareTarget, group_identifier, is_feed_client_id,
 };
 use dunlin_text::display::capitalize;
 use dunlin_topic::TopicName;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use super::client::listener_of;
 use super::storing;
 use crate::bridge_state::{self, BridgeState};
 use crate::call::Call;
@@ -36,21 +39,49 @@ const MAX_LISTED: usize = 20;
 /// itself have been requested by another node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Reason why a session in a routing plan is no recipient of the message.
+enum Exclusion {
+    /// The client only watches, through the admin address.
+    Dashboard,
+    /// The client's connection drops the message, because it has no name for the topic.
+    OutsideMountPoint,
+    /// The client is offline, and would get the message with QoS 0.
+    Skipped,
+}
+
 /// Handles `GET recipients`.
 pub async fn list(call: &Call) -> Answer<Recipients> {
     let topic = call.text("topic").unwrap_or_default();
     let Ok(topic) = TopicName::new_bounded(topic, usize::MAX) else {
         return Err(reply::bad_request("topic: must be a topic name"));
     };
-    let message = Publication::from_server(topic, Qos::AtLeastOnce, false, PLACEHOLDER_PAYLOAD);
+    let qos = match call.text("qos") {
+        Some("0") => Qos::AtMostOnce,
+        _ => Qos::AtLeastOnce,
+    };
+    let message = Publication::from_server(topic, qos, false, PLACEHOLDER_PAYLOAD);
     let plan = call.admin.dispatch.borrow_mut().plan(&message);
-    Ok(on_this_node(&call.admin, &plan).await)
+    Ok(on_this_node(&call.admin, &message, &plan).await)
 }
 
-/// Returns the recipients in a routing plan of this node.
-pub async fn on_this_node(admin: &Admin, plan: &RoutingPlan) -> Recipients {
+/// Returns the recipients on this node. `plan` is the routing plan of `message`.
+pub async fn on_this_node(
+    admin: &Admin,
+    message: &Publication<'_>,
+    plan: &RoutingPlan,
+) -> Recipients {
     let mut found = Recipients::default();
-    let mut clients: Vec<_> = plan.sessions.iter().filter(|it| it.qos.is_some()).collect();
+    let mut denied = Vec::from_iter(&plan.denied);
+    let mut skipped = Vec::new();
+    let mut clients = Vec::new();
+    for session in plan.sessions.iter().filter(|it| it.qos.is_some()) {
+        match exclusion(admin, session, message.topic) {
+            Some(Exclusion::Dashboard) => {}
+            Some(Exclusion::OutsideMountPoint) => denied.push(&session.client_id),
+            Some(Exclusion::Skipped) => skipped.push(&session.client_id),
+            None => clients.push(session),
+        }
+    }
     for bridge in &bridge_state::all(admin) {
         let client_id = bridge.client_id();
         if let Some(at) = clients.iter().position(|it| *it.client_id == client_id) {
@@ -103,41 +134,136 @@ pub async fn on_this_node(admin: &Admin, plan: &RoutingPlan) -> Recipients {
         },
     });
     found.clients = listed.collect();
-    let denied = plan.denied.iter().take(MAX_LISTED);
+    let denied = denied.iter().take(MAX_LISTED);
     found.denied = denied.map(ToString::to_string).collect();
+    let skipped = skipped.iter().take(MAX_LISTED);
+    found.offline_qos0 = Some(skipped.map(ToString::to_string).collect());
+    let shared = plan
+        .groups
+        .iter()
+        .filter(|group| has_local_taker(admin, message, group));
+    found.shared = Some(shared.map(|it| it.subscription.to_string()).collect());
     found
 }
 
-/// Asks the other nodes that get a message for their recipients. Nodes that don't reply are left out.
-pub async fn on_other_nodes(call: &Call, plan: &RoutingPlan, topic: &str) -> Vec<Recipients> {
-    let request = RECIPIENTS.request().with("topic", topic);
-    let request = &NodeRequest::on_behalf_of(&call.caller, request);
-    let nodes = plan.nodes.iter();
-    let reachable = nodes.filter(|node| node.state != NodeDeliveryState::Dropped);
-    let requests = reachable.map(|node| async move {
-        let reply = request.send_to_store(&call.admin.cluster, node.store_id);
-        let found: Recipients = timeout(NODE_TIMEOUT, reply).await.ok()??.parse()?;
-        let node = Some(node_name(&call.admin, node.store_id));
-        Some(Recipients { node, ..found })
+fn exclusion(admin: &Admin, planned: &PlannedSession, topic: TopicName<'_>) -> Option<Exclusion> {
+    let session = admin.router.session(&planned.client_id)?;
+    // The filter `#` below a mount point also matches its parent. For other topics outside, the plan has the denial.
+    let is_parent = listener_of(admin, &session).is_some_and(|listener| {
+        let mount_point = listener.mount_point_of(&session.client_id);
+        mount_point.as_str().strip_suffix('/') == Some(topic.as_str())
     });
-    let mut nodes: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
-    nodes.retain(|it| {
-        it.total_clients + it.bridges.len() + it.queues_and_streams.len() + it.denied.len() > 0
+    if admin.mqtt_endpoint.serves(&session) {
+        Some(Exclusion::Dashboard)
+    } else if is_parent {
+        Some(Exclusion::OutsideMountPoint)
+    } else {
+        planned.queue.is_skipped.then_some(Exclusion::Skipped)
+    }
+}
+
+/// Returns whether a member of a shared subscription on this node can take the message.
+fn has_local_taker(admin: &Admin, message: &Publication<'_>, group: &PlannedGroup) -> bool {
+    let is_taker = |group: &PlannedGroup| match &group.target {
+        ShareTarget::Member(member) => {
+            takes(member.queue) && exclusion(admin, member, message.topic).is_none()
+        }
+        ShareTarget::Node(_) | ShareTarget::Unavailable => false,
+    };
+    if !matches!(group.target, ShareTarget::Node(_)) {
+        return is_taker(group);
+    }
+    // It is another node's turn, so plan the message as if that node had passed it on to this one.
+    let origin = Origin::Node {
+        packet_id: None,
+        recipients: dunlin_router::Recipients::GroupMember(group_identifier(&group.subscription)),
+        number: None,
+    };
+    let passed_on = Publication { origin, ..*message };
+    let plan = admin.dispatch.borrow_mut().plan(&passed_on);
+    plan.groups.iter().any(is_taker)
+}
+
+/// Returns whether a queue gets the message, at once or after its publisher has waited.
+pub fn takes(queue: QueueState) -> bool {
+    !queue.is_skipped
+        && queue
+            .verdict
+            .is_none_or(|(verdict, _)| verdicts::is_queued(verdict))
+}
+
+/// Returns whether a node has a member of a shared subscription that can take the message.
+pub fn serves(node: &Recipients, group: &PlannedGroup) -> bool {
+    let mut shared = node.shared.iter().flatten();
+    shared.any(|subscription| subscription.as_str() == &*group.subscription)
+}
+
+/// Asks the other nodes that may get a message for their recipients. `here` has those of this node.
+pub async fn on_other_nodes(
+    call: &Call,
+    message: &Publication<'_>,
+    plan: &RoutingPlan,
+    here: &Recipients,
+) -> Vec<Recipients> {
+    // Nodes of release 0.5.0 don't know the parameter `qos`, so the default isn't sent.
+    let qos = (message.qos == Qos::AtMostOnce).then_some(0);
+    let request = RECIPIENTS.request().with("topic", message.topic.as_str());
+    let request = &NodeRequest::on_behalf_of(&call.caller, request.with_optional("qos", qos));
+    let stores = stores_to_ask(&call.admin, message, plan, here);
+    let requests = stores.into_iter().map(|(store_id, groups)| async move {
+        let reply = request.send_to_store(&call.admin.cluster, store_id);
+        let reply = timeout(NODE_TIMEOUT, reply).await.ok().flatten();
+        let reply: Option<Recipients> = reply.and_then(|reply| reply.parse());
+        let is_silent = reply.is_none();
+        let mut found = reply.unwrap_or_default();
+        found.node = Some(node_name(&call.admin, store_id));
+        found.is_silent = is_silent;
+        // Without an answer about them, the node's members are assumed to take the message.
+        found.shared.get_or_insert(groups);
+        found
     });
+    let mut nodes = join_all(requests).await;
     nodes.sort_by(|one, other| one.node.cmp(&other.node));
     nodes
+}
+
+/// Returns the session stores on other nodes that may get a message, each with those of its shared subscriptions that
+/// no member on this node can serve.
+fn stores_to_ask(
+    admin: &Admin,
+    message: &Publication<'_>,
+    plan: &RoutingPlan,
+    here: &Recipients,
+) -> BTreeMap<u16, Vec<String>> {
+    let mut stores: BTreeMap<u16, Vec<String>> = BTreeMap::new();
+    for node in &plan.nodes {
+        if node.state != NodeDeliveryState::Dropped {
+            stores.insert(node.store_id, Vec::new());
+        }
+    }
+    let remote = admin.dispatch.borrow_mut().remote_readers(message);
+    for group in plan.groups.iter().filter(|group| !serves(here, group)) {
+        let places = remote
+            .groups
+            .iter()
+            .find(|it| it.subscription == group.subscription);
+        let mut candidates = places.map(|it| it.stores.clone()).unwrap_or_default();
+        candidates.retain(|store_id| remote.responsive.contains(store_id));
+        if let ShareTarget::Node(chosen) = &group.target {
+            candidates.push(chosen.store_id);
+        }
+        for store_id in candidates {
+            let groups = stores.entry(store_id).or_default();
+            groups.push(group.subscription.to_string());
+        }
+    }
+    stores
 }
 
 /// Returns the name of the node that serves the session store `store_id`.
 pub fn node_name(admin: &Admin, store_id: u16) -> String {
     let name = admin.router.cluster().and_then(|it| it.node_name(store_id));
     name.unwrap_or_else(|| "another node".to_owned())
-}
-
-/// Returns whether a shared subscription has a member that gets the message.
-pub fn reaches_a_group(plan: &RoutingPlan) -> bool {
-    let mut groups = plan.groups.iter();
-    groups.any(|group| group.target != ShareTarget::Unavailable)
 }
 
 /// Describes the delivery to a bridge or webhook. `is_qos_0` is set if it gets the message with QoS 0.

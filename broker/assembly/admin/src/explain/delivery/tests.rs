@@ -1,5 +1,6 @@
 use dunlin_codec::Qos;
-use dunlin_router::{NodeDelivery, PlannedGroup, PlannedSession, QueueState};
+use dunlin_router::admission::Shortage;
+use dunlin_router::{NodeDelivery, PlannedSession, QueueState};
 
 use super::*;
 
@@ -28,6 +29,14 @@ fn node(store_id: u16, state: NodeDeliveryState) -> NodeDelivery {
         store_id,
         qos: Qos::AtLeastOnce,
         state,
+    }
+}
+
+fn silent(name: &str) -> Recipients {
+    Recipients {
+        node: Some(name.into()),
+        is_silent: true,
+        ..Recipients::default()
     }
 }
 
@@ -62,11 +71,12 @@ fn subscribers_that_miss_the_message_are_explained() {
         subscription: "$share/g/a".into(),
         target: ShareTarget::Unavailable,
     });
-    let text = explained(&plan, &[recipients(vec![client("wall", 0, false)])]).remove(0);
+    let nodes = [recipients(vec![client("wall", 0, false)]), silent("node-3")];
+    let text = explained(&plan, &nodes).remove(0);
     for part in [
         "warn: Matching subscribers: clients on node-3, wall.",
         "Queues and bridges on node-3 could not be checked.",
-        "No member of $share/g/a is available.",
+        "No member of $share/g/a can take the message",
     ] {
         assert!(text.contains(part), "{text}");
     }
@@ -128,6 +138,63 @@ fn a_full_queue_on_another_node_stops_the_message() {
         is_refused_by_other_node: true,
         ..RoutingPlan::default()
     };
-    let last = explained(&plan, &[]).pop().unwrap();
+    let last = explained(&plan, &[silent("node-2")]).pop().unwrap();
     assert!(last.starts_with("stop: A queue on another node"), "{last}");
+}
+
+#[test]
+fn a_silent_node_is_named_although_its_namesake_replies() {
+    let namesake = Recipients {
+        node: Some("twin".into()),
+        ..recipients(vec![client("a", 0, false)])
+    };
+    let text = "warn: Matching subscribers: clients on twin, a on twin. Queues and bridges on twin could not be checked.";
+    let plan = RoutingPlan::default();
+    assert_eq!(explained(&plan, &[namesake, silent("twin")])[0], text);
+}
+
+#[test]
+fn a_node_that_replies_without_recipients_is_checked() {
+    let plan = RoutingPlan {
+        nodes: vec![node(2, NodeDeliveryState::Sent)],
+        ..RoutingPlan::default()
+    };
+    let empty = Recipients {
+        node: Some("node-2".into()),
+        ..Recipients::default()
+    };
+    let none = "stop: No subscriptions match this topic.";
+    assert_eq!(explained(&plan, &[empty]), [none]);
+}
+
+#[test]
+fn a_shared_subscription_needs_a_member_with_room_on_some_node() {
+    let full = PlannedSession {
+        client_id: "member".into(),
+        qos: Some(Qos::AtLeastOnce),
+        identifiers: Vec::new(),
+        queue: QueueState {
+            is_full: true,
+            verdict: Some((Verdict::Refuse, Shortage::Queue)),
+            ..QueueState::default()
+        },
+    };
+    let plan = RoutingPlan {
+        groups: vec![PlannedGroup {
+            subscription: "$share/g/a".into(),
+            target: ShareTarget::Member(full),
+        }],
+        ..RoutingPlan::default()
+    };
+    let refused = explained(&plan, &[recipients(vec![client("a", 0, false)])]);
+    assert!(
+        refused[1].starts_with("stop: The message is refused"),
+        "{refused:?}"
+    );
+    let other = Recipients {
+        shared: Some(vec!["$share/g/a".into()]),
+        ..Recipients::default()
+    };
+    let served = "ok: Matching subscribers: one member of $share/g/a.";
+    assert_eq!(explained(&plan, &[other]), [served]);
 }
