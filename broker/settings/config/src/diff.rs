@@ -1,10 +1,16 @@
 //! Differences between two configurations.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::flat::{FlatConfig, flatten, format_value};
+use serde_json::Value as Json;
+
+use crate::compare::{Difference, Key, Masked, compare};
+use crate::flat::format_value;
 use crate::restart::needs_restart;
+use crate::schema::json;
+use crate::schema::setting::Setting;
+use crate::schema::tree::{Origin, Secret, Value};
 use crate::{Config, PluginSchemas, reference};
 
 /// Differences between two configurations.
@@ -62,24 +68,46 @@ fn changed_keys(old: &Config, new: &Config, schemas: [&PluginSchemas; 2]) -> Vec
     let rows = reference::rows().into_iter();
     let defaults: BTreeMap<_, _> = rows.map(|row| (row.key, row.default)).collect();
     // Changes are detected in the original values, but displayed with masked secrets.
-    let (before, after) = (flatten(old), flatten(new));
-    let old = flatten(&old.masked_by(schemas[0]));
-    let new = flatten(&new.masked_by(schemas[1]));
-    let value = |of: &FlatConfig, key: &String| match (of.get(key), defaults.get(key)) {
-        (Some(value), _) => format_value(value),
-        (None, Some(default)) => default.clone(),
-        // The key belongs to a list entry that exists in only one of the configurations.
-        (None, None) => "not set".into(),
+    let tree = |config: &Config| config.value().unwrap_or(Value::Table(Vec::new()));
+    let values = [old, new].map(|config| json::from_value_with(&tree(config), Secret::reveal));
+    let shown = [old.masked_by(schemas[0]), new.masked_by(schemas[1])];
+    let shown = shown.map(|config| json::from_value(&tree(&config)));
+    let [old, new] = [0, 1].map(|side| Masked {
+        value: &values[side],
+        shown: &shown[side],
+    });
+    let mut found = Vec::new();
+    compare(String::new(), Some(old), Some(new), &mut found);
+    found.sort_by(|one, other| one.key.cmp(&other.key));
+    let text = |value: Option<&Json>, key: &String| {
+        match (value.filter(|value| !value.is_null()), defaults.get(key)) {
+            (Some(value), _) => format_value(&json::to_node(value, &Origin::Default).value),
+            (None, Some(default)) => default.clone(),
+            // The key belongs to a list entry that exists in only one of the configurations.
+            (None, None) => "not set".into(),
+        }
     };
-    let written: BTreeSet<_> = before.keys().chain(after.keys()).collect();
-    let changed = written.into_iter();
-    let changed = changed.filter(|key| before.get(*key) != after.get(*key));
-    let change = |key: &String| SettingChange {
-        key: key.clone(),
-        old: value(&old, key),
-        new: value(&new, key),
-    };
-    changed.map(change).collect()
+    let mut changes = Vec::new();
+    for Difference { key, old, new } in found {
+        changes.push(SettingChange {
+            old: text(old, &key),
+            new: text(new, &key),
+            key,
+        });
+    }
+    changes
+}
+
+/// Key in the syntax of the file, such as `listeners[0].address`.
+impl Key for String {
+    fn field(&self, name: &str) -> Self {
+        let dot = if self.is_empty() { "" } else { "." };
+        format!("{self}{dot}{name}")
+    }
+
+    fn entry(&self, index: usize, _: &Json) -> Self {
+        format!("{self}[{index}]")
+    }
 }
 
 #[cfg(test)]
@@ -118,6 +146,16 @@ mod tests {
             ]
         );
         assert_eq!(describe(&changes.restart), ["workers: \"auto\" -> 2"]);
+    }
+
+    #[test]
+    fn only_the_removed_entry_of_a_list_is_named() {
+        let load = |text: &str| from_toml(text).expect("valid configuration").config;
+        let old = load("tenants = [{ name = 'a' }, { name = 'b' }, { name = 'c' }]");
+        let new = load("tenants = [{ name = 'a' }, { name = 'c' }]");
+        let changes = Config::diff(&old, &new).live;
+        let texts = Vec::from_iter(changes.iter().map(ToString::to_string));
+        assert_eq!(texts, ["tenants[1].name: \"b\" -> not set"]);
     }
 
     #[test]

@@ -25,6 +25,7 @@
 
 mod broker;
 mod checks;
+mod compare;
 mod default_data_dir;
 mod diff;
 pub mod effective;

@@ -6,6 +6,7 @@ use super::index::SettingsIndex;
 use super::key::{SettingKey, step_to_entry};
 use super::settings::ManagedSettings;
 use crate::broker::{Config, PluginSchemas};
+use crate::compare::is_mask;
 use crate::schema::diagnostic::Diagnostic;
 use crate::schema::json;
 use crate::schema::setting::{Reader, Setting};
@@ -51,10 +52,6 @@ impl ManagedSettings {
         // Secrets can be longer than their masks, so the size is checked again.
         error.map_or_else(|| Json::from(restored).try_into(), Err)
     }
-}
-
-pub(super) fn is_mask(value: &Json) -> bool {
-    value.as_str().is_some_and(|text| text.ends_with(MASK))
 }
 
 fn contains_mask(value: &Json) -> bool {

@@ -182,6 +182,37 @@ fn secrets_are_hidden_and_survive_a_round_trip() {
 }
 
 #[test]
+fn the_differences_name_the_entry_that_was_removed_or_added() {
+    let all = settings(
+        "plugins = [{ name = 'p', config.rules = [{ to = 'a' }, { to = 'b' }, { to = 'c' }, { to = 'd' }] }]",
+    );
+    let fewer = all.edited([(key("plugins.p.config.rules.1"), None)]);
+    let fewer = fewer.expect("an entry");
+    let schemas = PluginSchemas::from([("p".into(), json!({ "writeOnly": false }))]);
+    for (old, new, values) in [
+        (&all, &fewer, "\"b\" -> not set"),
+        (&fewer, &all, "not set -> \"b\""),
+    ] {
+        let changes = old.changes_to(new, [&schemas; 2]);
+        let texts = Vec::from_iter(changes.iter().map(ToString::to_string));
+        assert_eq!(texts, [format!("plugins.p.config.rules.1.to: {values}")]);
+    }
+}
+
+#[test]
+fn integers_are_stored_exactly_or_refused() {
+    let parse = |number: &str| parse_toml(Path::new("test"), &format!("a = [{number}]"));
+    assert_eq!(
+        parse("18446744073709551615"),
+        Ok(json!({ "a": [u64::MAX] }))
+    );
+    for number in ["89014103211118510720", "-9223372036854775809"] {
+        let error = parse(number).expect_err(number);
+        assert!(error.text.contains("put it in quotes"), "{error}");
+    }
+}
+
+#[test]
 fn a_mask_never_gets_the_secret_of_another_entry() {
     let stored = settings(SECRETS);
     let shown = stored.masked(&PluginSchemas::new());

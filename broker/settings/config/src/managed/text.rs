@@ -12,13 +12,13 @@ use super::scope::kind_of;
 use super::settings::{ManagedSettings, too_large};
 use crate::schema::diagnostic::Diagnostic;
 use crate::schema::json;
-use crate::schema::tree::{Origin, Value};
+use crate::schema::tree::{Node, Origin, Value};
 use crate::{file, print};
 
 /// Parses a TOML document. `name` identifies it in errors.
 ///
 /// # Errors
-/// The document is too large for managed settings, or the first syntax error, with its line.
+/// The document is too large for managed settings, or the first syntax error or oversized integer, with its line.
 pub fn parse_toml(name: &Path, text: &str) -> Result<Json, Diagnostic> {
     check_size(text)?;
     let root = file::parse(&name.into(), text).map_err(|mut error| {
@@ -32,6 +32,7 @@ pub fn parse_toml(name: &Path, text: &str) -> Result<Json, Diagnostic> {
         }
         error
     })?;
+    check_integers(&root)?;
     Ok(json::from_value(&root.value))
 }
 
@@ -107,6 +108,25 @@ fn check_size(text: &str) -> Result<(), Diagnostic> {
         return Err(too_large());
     }
     Ok(())
+}
+
+/// Refuses an integer that would be stored as a rounded float.
+fn check_integers(node: &Node) -> Result<(), Diagnostic> {
+    match &node.value {
+        Value::List(nodes) => nodes.iter().try_for_each(check_integers),
+        Value::Table(entries) => entries
+            .iter()
+            .try_for_each(|(_, node)| check_integers(node)),
+        Value::Literal(text) => {
+            let digits = text.trim_start_matches(['+', '-']);
+            if digits.bytes().all(|byte| byte.is_ascii_digit()) && text.parse::<u64>().is_err() {
+                let text = "the number has too many digits to be stored exactly; put it in quotes";
+                return Err(Diagnostic::at(node.origin.clone(), text));
+            }
+            Ok(())
+        }
+        _ => Ok(()),
+    }
 }
 
 fn for_display(value: &Json) -> Value {

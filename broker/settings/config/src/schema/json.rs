@@ -52,8 +52,11 @@ pub fn from_value_with(value: &Value, show: fn(&Secret) -> &str) -> Json {
     }
 }
 
-/// Converts a float to a number. Dates have no JSON type and become strings.
+/// Converts a float or a large integer to a number. Dates have no JSON type and become strings.
 fn from_literal(text: &str) -> Json {
+    if let Ok(integer) = text.parse::<u64>() {
+        return integer.into();
+    }
     let number = text.parse().ok().and_then(Number::from_f64);
     number.map_or_else(|| text.into(), Json::Number)
 }
