@@ -150,6 +150,12 @@ fn to_json_for_comparison(value: &Value<'_>, expected: Option<&Json>) -> Json {
         // `present` and `absent` don't read the value, which may be large.
         (_, None) => Json::Null,
         (Value::Text(_), Some(Json::String(_))) => text(),
+        (Value::Number(digits), Some(Json::String(_))) if is_long_integer(digits) => text(),
         _ => serde_json::from_slice(value.as_bytes()).unwrap_or_else(|_| text()),
     }
+}
+
+/// Returns whether a number, such as an ICCID, may not fit into 64 bits. Only a comparison with a text is exact then.
+fn is_long_integer(digits: &str) -> bool {
+    digits.len() > 19 && digits.bytes().all(|byte| byte.is_ascii_digit())
 }

@@ -90,6 +90,17 @@ fn items_share_the_values_of_a_large_message() {
 }
 
 #[test]
+fn a_long_integer_only_equals_the_text_with_its_digits() {
+    let when = json!([{"at": "{payload.id}", "is": "=", "value": "89014103211118510720"}]);
+    let rule = json!({"when": when, "topic": "out", "payload": "1"});
+    assert_eq!(
+        results(rule.clone(), r#"{"id": 89014103211118510720}"#),
+        ["out 1"]
+    );
+    assert!(results(rule, r#"{"id": 89014103211118510721}"#).is_empty());
+}
+
+#[test]
 fn ordering_by_a_number_in_quotes_gets_a_warning() {
     for (is, value) in [
         ("=", json!("30")),
