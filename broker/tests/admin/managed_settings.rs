@@ -6,12 +6,12 @@ use std::process::Command;
 
 use dunlin_codec::{Qos, ReasonCode};
 use dunlin_testkit::http::ReceivedRequest;
-use dunlin_testkit::managed::{get, log_in_with, request};
+use dunlin_testkit::managed::{get, log_in, log_in_with, request, succeed, user};
 use dunlin_testkit::settings::{
     LOGIN_KEYS, expect_error, expect_output, log_in_with_plugin, write_login_plugin,
 };
 use dunlin_testkit::{Daemon, LISTENER, Program, binary};
-use serde_json::json;
+use serde_json::{Value, json};
 
 #[test]
 fn a_setting_applies_at_once_survives_a_crash_and_can_be_undone() {
@@ -360,4 +360,125 @@ fn a_secret_neither_follows_a_host_nor_returns_unnoticed() {
     let (status, body) = daemon.http("POST", "/api/v1/settings/rollback", "{}");
     assert_eq!(status, 200, "{body}");
     assert!(body.contains("earlier secrets are valid again"), "{body}");
+}
+
+/// Sends a change that must be refused with this status, and returns the message.
+fn refused(daemon: &Daemon, path: &str, body: &Value, expected: u16) -> String {
+    let (status, answer) = request(daemon, "POST", path, body);
+    assert_eq!(status, expected, "{answer}");
+    answer["error"].as_str().expect("a message").to_owned()
+}
+
+#[test]
+fn two_edits_of_an_object_are_combined_or_show_their_conflict() {
+    let daemon = Daemon::with("");
+    expect_output(
+        &daemon,
+        "config set tenants.acme.max_connections=5",
+        "Saved",
+    );
+    expect_output(&daemon, "config set tenants.acme.max_sessions=9", "Saved");
+    let edit = |limit: u32| {
+        let toml = format!("tenants = [{{ name = 'acme', max_connections = {limit} }}]");
+        json!({ "base_version": 1, "toml": toml })
+    };
+    let changed = succeed(&daemon, "POST", "settings", &edit(6));
+    assert_eq!(
+        changed["changes"],
+        json!(["tenants.acme.max_connections: 5 -> 6"])
+    );
+    for body in [
+        edit(7),
+        json!({ "base_version": 1, "unset": ["tenants.acme"] }),
+    ] {
+        let error = refused(&daemon, "settings", &body, 409);
+        assert!(
+            error.contains("tenants.acme.max_connections: 5 -> 6"),
+            "{error}"
+        );
+    }
+    refused(&daemon, "settings", &json!({ "base_version": 4 }), 409);
+    let copy = json!({ "base_version": 1, "copy": { "tenants.b": "tenants.acme" } });
+    refused(&daemon, "settings", &copy, 422);
+}
+
+#[test]
+fn an_edit_neither_replaces_a_newer_secret_nor_takes_it_to_another_host() {
+    let daemon = Daemon::with("");
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = server.local_addr().expect("an address").port();
+    let webhook = format!("config set webhooks.w.url=http://127.0.0.1:{port} webhooks.w.topics=t");
+    expect_output(&daemon, &webhook, "Saved");
+    expect_output(&daemon, "config set webhooks.w.headers.Key=one", "Saved");
+    let toml =
+        format!("webhooks = [{{ name = 'w', url = 'http://localhost:{port}', topics = ['t'] }}]");
+    let moved = json!({ "base_version": 1, "toml": toml });
+    let error = refused(&daemon, "settings?dry_run=true", &moved, 422);
+    assert!(error.contains("webhooks.w.headers.Key"), "{error}");
+    expect_output(
+        &daemon,
+        "config set webhooks.w.headers.Key=hunter2",
+        "Saved",
+    );
+    let rotated = json!({ "base_version": 2, "set": { "webhooks.w.headers.Key": "three" } });
+    assert!(!refused(&daemon, "settings", &rotated, 409).contains("hunter2"));
+}
+
+#[test]
+fn an_addition_replaces_nothing() {
+    let daemon = Daemon::with("");
+    for toml in [
+        "tenants = [{ name = 'acme' }]",
+        "queues = [{ name = 'jobs', topics = ['j'] }]",
+    ] {
+        let addition = json!({ "only_new": true, "toml": toml });
+        succeed(&daemon, "POST", "settings", &addition);
+        assert!(refused(&daemon, "settings", &addition, 409).contains("exists already"));
+    }
+}
+
+#[test]
+fn undo_keeps_later_versions() {
+    let daemon = Daemon::with("");
+    let toml = "tenants = [{ name = 'acme' }]\nqueues = [{ name = 'jobs', topics = ['j'] }]";
+    for toml in [
+        toml,
+        &toml.replace("acme", "zenith").replace("jobs", "later"),
+    ] {
+        succeed(&daemon, "POST", "settings", &json!({ "toml": toml }));
+    }
+    let undone = succeed(
+        &daemon,
+        "POST",
+        "settings/rollback?confirm=true",
+        &json!({ "undo": 1 }),
+    );
+    let changes = undone["changes"].as_array().expect("a list");
+    assert_eq!(changes.len(), 2, "{undone}");
+    assert_eq!(changes[0], "tenants.acme.name: \"acme\" -> not set");
+    assert!(changes[1].to_string().contains("queues.jobs"), "{undone}");
+
+    expect_output(&daemon, "config set tenants.zenith.max_sessions=9", "Saved");
+    let error = refused(&daemon, "settings/rollback", &json!({ "undo": 2 }), 409);
+    assert!(
+        error.contains("tenants.zenith.max_sessions: not set -> 9"),
+        "{error}"
+    );
+    refused(&daemon, "settings/rollback", &json!({ "undo": 0 }), 404);
+    refused(
+        &daemon,
+        "settings/rollback",
+        &json!({ "undo": 2, "to": 1 }),
+        400,
+    );
+}
+
+#[test]
+fn the_removal_of_a_tenant_counts_its_clients() {
+    let daemon = Daemon::with("");
+    expect_output(&daemon, "config set tenants.acme={}", "applied");
+    succeed(&daemon, "POST", "users", &user("ada@acme"));
+    let _client = log_in(&daemon, "ada@acme");
+    let warning = "removing the tenant acme disconnects 1 client;";
+    expect_output(&daemon, "config unset tenants.acme --dry-run", warning);
 }

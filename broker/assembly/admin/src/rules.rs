@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 use crate::call::Call;
 use crate::http::reply::Answer;
 use crate::http::request_body::BodyLimits;
+use crate::settings::rule_text;
 
 /// Limits of a rule together with its message: those of the settings that could contain the rule.
 pub const BODY_LIMITS: BodyLimits = BodyLimits {
@@ -22,7 +23,13 @@ pub const BODY_LIMITS: BodyLimits = BodyLimits {
 /// Lets one preview run at a time. The limit of admin connections bounds those that wait.
 static TURN: Mutex<()> = Mutex::const_new(());
 
-pub async fn preview(call: &Call, trial: RuleTrial) -> Answer<RulePreview> {
+pub async fn preview(call: &Call, mut trial: RuleTrial) -> Answer<RulePreview> {
+    if let Err(error) = rule_text::read_values(&mut trial.rule) {
+        return Ok(RulePreview {
+            error: Some(error),
+            ..RulePreview::default()
+        });
+    }
     let code_cache = {
         let running = call.admin.config.running();
         let config = &running.current.config;

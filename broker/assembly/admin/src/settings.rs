@@ -11,7 +11,9 @@ pub mod listing;
 mod objects;
 mod parsed_edit;
 mod plugin_warnings;
+pub mod rule_text;
 pub mod status;
+mod tenant_warnings;
 pub mod tokens;
 pub mod uploads;
 

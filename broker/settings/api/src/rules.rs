@@ -19,7 +19,8 @@ pub const PREVIEW: Operation<RuleTrial, RulePreview> = Operation::post(
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RuleTrial {
-    /// Entry of `config.rules`. Its values are literal, and never read from files or environment variables.
+    /// Entry of `config.rules`. Its values are literal, and never read from files or environment variables. In place of
+    /// `value`, a condition can have `value_text`, which is the value as written in TOML.
     pub rule: Map<String, Value>,
     /// Message as in the test cases of plugins: `topic`, `payload` as a text or `{"base64": "..."}`, and optionally
     /// `qos`, `retain`, `content_type` and `user_properties`.

@@ -46,7 +46,7 @@ pub const ROLL_BACK: Operation<SettingsRollback, SettingsChanged> = Operation::p
 .role(Role::Admin)
 .parameters(CHANGE_PARAMETERS)
 .or_question::<Unconfirmed>()
-.audit_request_fields(&["to", "key"]);
+.audit_request_fields(&["to", "key", "undo"]);
 
 pub const UPLOAD: Operation<Upload, Uploaded> = Operation::post(
     "upload_file",
@@ -86,7 +86,7 @@ const AWAITED_VERSION: Parameter = Parameter::number(
     "Count nodes without this version of the settings as pending",
 );
 
-/// Change of the managed settings. Its parts apply in the order `unset`, `copy`, `toml`, `set`. Keys name list entries
+/// Change of the managed settings. Its parts apply in the order `unset`, `copy`, `toml`, `set`, `set_rules`. Keys name list entries
 /// as in `tenants.acme.max_connections`. The text `(secret)` keeps the stored secret of its key.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -103,6 +103,21 @@ pub struct SettingsEdit {
     pub prune: bool,
     /// New values by key.
     pub set: Map<String, Value>,
+    /// New rules of the plugin `builtin:rules` by key, in the form of `rules` in the list of the settings.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub set_rules: BTreeMap<String, Map<String, Value>>,
+    /// Version of the settings that the request edits. Only its differences from that version are applied, and it fails
+    /// with 409 if a later version has changed the same value or list entry. Excludes `copy`, and doesn't cover queues,
+    /// streams and access rules.
+    #[serde(
+        deserialize_with = "crate::integer::read",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(range(max = u32::MAX))]
+    pub base_version: Option<u32>,
+    /// Whether to fail with 409 if `toml` has an object, queue or stream that exists already.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub only_new: bool,
 }
 
 /// Return to earlier managed settings. Also undoes what the later versions have changed in queues, streams and access
@@ -116,6 +131,14 @@ pub struct SettingsRollback {
     pub to: Option<u32>,
     /// Only this key, such as `plugins.auth`.
     pub key: Option<String>,
+    /// Version to undo, instead of `to` and `key`. Later versions stay, and the request fails with 409 if one of them has
+    /// changed the same value or list entry.
+    #[serde(
+        deserialize_with = "crate::integer::read",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(range(max = u32::MAX))]
+    pub undo: Option<u32>,
 }
 
 /// Settings that one node asks another one to check.
@@ -165,6 +188,9 @@ responses! {
         pub value: Value,
         /// The object as a TOML document.
         pub toml: String,
+    } optional {
+        /// Rules of a plugin `builtin:rules`. Their conditions have `value_text`, which is the `value` as written in TOML.
+        pub rules: Option<Vec<Value>>,
     }
 
     /// Result of a change of the managed settings.

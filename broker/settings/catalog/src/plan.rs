@@ -4,6 +4,7 @@
 //! undoes only those.
 
 use std::collections::BTreeSet;
+use std::ops::RangeBounds;
 
 use dunlin_config::managed::format_value;
 use dunlin_config::parse_feed;
@@ -72,16 +73,20 @@ pub struct Plan {
 }
 
 impl Wanted {
-    /// Returns the objects of `base` without the changes of the versions after `to`. An object that is no longer as a
+    /// Returns the objects of `base` without the changes of some versions of the settings. An object that is no longer as a
     /// version has left it stays as it is, and so does a queue or stream of the configuration file.
-    pub fn rollback(base: &Catalog, to: u64, is_configured: impl Fn(&FeedId) -> bool) -> Self {
+    pub fn rollback(
+        base: &Catalog,
+        versions: impl RangeBounds<u64>,
+        is_configured: impl Fn(&FeedId) -> bool,
+    ) -> Self {
         let mut wanted = Wanted {
             objects: Objects::of(base),
             mode: Mode::Rollback,
             warnings: Vec::new(),
         };
         for revision in base.settings().revisions().iter().rev() {
-            if revision.version > to {
+            if versions.contains(&revision.version) {
                 wanted.undo(revision, &is_configured);
             }
         }
@@ -441,14 +446,14 @@ mod tests {
                     apply(&base, &step)
                 };
             }
-            let rollback = Wanted::rollback(&base, to, |_| false);
+            let rollback = Wanted::rollback(&base, to + 1.., |_| false);
             let planned = plan(&base, &rollback);
             assert_eq!(keys(&planned), expected, "case {index}");
             assert_eq!(planned.effects.len(), effects, "case {index}");
             assert_eq!(planned.warnings.len(), warnings, "case {index}");
             // A second rollback undoes the first.
             let next = apply_as_version(&base, &rollback);
-            let second = Wanted::rollback(&next, base.settings().version(), |_| false);
+            let second = Wanted::rollback(&next, base.settings().version() + 1.., |_| false);
             assert_eq!(Objects::of(&apply(&next, &second)), Objects::of(&base));
         }
     }
@@ -459,7 +464,7 @@ mod tests {
         let prune = wanted(Prune, "queues = []");
         assert!(Plan::new(&base, &prune, |_| true).effects.is_empty());
         let next = apply_as_version(&base, &prune);
-        let rollback = Wanted::rollback(&next, 0, |_| true);
+        let rollback = Wanted::rollback(&next, .., |_| true);
         assert!(rollback.objects.feeds.is_empty());
         assert_eq!(rollback.warnings.len(), 1);
     }

@@ -11,11 +11,13 @@
 //!  secrets  text  files  masks · TOML · references to files
 //!  tokens                admin tokens as digests
 //!  rollback              earlier settings without the access that was removed since
+//!  concurrent            two changes of the same settings, combined
 //!  settings              the values, and their edits
 //!  index  key  scope     lookups · names of values · which of them can be managed
 //! ```
 
 mod changes;
+mod concurrent;
 mod confinement;
 mod destinations;
 pub(crate) mod files;
@@ -31,6 +33,7 @@ mod tests;
 mod text;
 mod tokens;
 
+pub use concurrent::CombineError;
 pub use confinement::is_url_allowed;
 pub use files::{UPLOAD_PREFIX, for_each_file};
 pub use index::SettingsIndex;

@@ -18,7 +18,7 @@ use super::check::{check_on_all_nodes, expect_writable, refusal};
 use super::objects::{Review, audit_plan, shorten};
 use super::plugin_warnings::{self, access_plugins};
 use super::status::wait_until_applied;
-use super::tokens;
+use super::{tenant_warnings, tokens};
 use crate::access::change::{commit_failure, requested_version};
 use crate::call::Call;
 use crate::clients::labels;
@@ -122,6 +122,8 @@ async fn try_change(
                 .warnings
                 .extend(plugin_warnings::for_rollback(after, &stored, &next));
         }
+        let removals = tenant_warnings::for_removal(admin, &stored, &next).await?;
+        result.warnings.extend(removals);
         review = Review::new(call, catalog, &plan, effects).await?;
         result.warnings.append(&mut review.warnings);
         result.warnings.extend(review.effects.iter().cloned());

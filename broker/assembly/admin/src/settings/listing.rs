@@ -7,6 +7,7 @@ use dunlin_config::schema::tree::Origin;
 use serde_json::{Value, json};
 
 use super::check::reason_settings_are_read_only;
+use super::rule_text;
 use crate::call::Call;
 use crate::http::reply::Answer;
 
@@ -63,5 +64,6 @@ fn describe(key: &SettingKey, value: &Value, origin: &Origin) -> SettingsObject 
         ignored: false,
         value: value.clone(),
         toml: format_toml(&document),
+        rules: rule_text::rules_of(value),
     }
 }

@@ -3,11 +3,14 @@
 use std::path::Path;
 
 use dunlin_api::settings::SettingsEdit;
+use dunlin_catalog::Catalog;
 use dunlin_catalog::objects::Objects;
 use dunlin_catalog::plan::{Mode, Wanted};
 use dunlin_config::Diagnostic;
 use dunlin_config::managed::{ManagedSettings, SettingKey, parse_toml};
 use serde_json::Value;
+
+use super::rule_text;
 
 /// Key with its new value, or with `None` to remove it.
 pub type Edit = (SettingKey, Option<Value>);
@@ -17,6 +20,9 @@ pub type Edit = (SettingKey, Option<Value>);
 pub struct ParsedEdit {
     /// Queues, streams and rules of the file.
     pub wanted: Wanted,
+    /// Version whose settings the request edits, if it names one.
+    pub base_version: Option<u64>,
+    only_new: bool,
     prune: bool,
     unset: Vec<SettingKey>,
     /// Keys of new entries, each with the key of its source.
@@ -27,7 +33,14 @@ pub struct ParsedEdit {
 
 impl ParsedEdit {
     pub fn new(request: SettingsEdit) -> Result<Self, Diagnostic> {
+        // A copy from an earlier version could revive a revoked token.
+        if request.base_version.is_some() && !request.copy.is_empty() {
+            let text = "set either `copy` or `base_version`";
+            return Err(Diagnostic::managed("", text));
+        }
         let mut edit = ParsedEdit {
+            base_version: request.base_version.map(u64::from),
+            only_new: request.only_new,
             prune: request.prune,
             ..ParsedEdit::default()
         };
@@ -48,7 +61,27 @@ impl ParsedEdit {
         for (key, value) in request.set {
             edit.set.push((key.parse()?, value));
         }
+        for (key, mut rule) in request.set_rules {
+            let key: SettingKey = key.parse()?;
+            rule_text::read_values(&mut rule).map_err(|text| Diagnostic::managed(&key, text))?;
+            edit.set.push((key, rule.into()));
+        }
         Ok(edit)
+    }
+
+    /// Returns the name of an object, queue or stream that the request must add, but that exists already.
+    pub fn existing_object(&self, catalog: &Catalog, stored: &ManagedSettings) -> Option<String> {
+        if !self.only_new {
+            return None;
+        }
+        let stored = stored.index();
+        let mut objects = self.file.objects().into_iter();
+        if let Some((key, _)) = objects.find(|(key, _)| stored.get(key).is_some()) {
+            return Some(key.to_string());
+        }
+        let mut feeds = self.wanted.objects.feeds.keys();
+        let feed = feeds.find(|id| catalog.feed_settings(id).is_some());
+        feed.map(ToString::to_string)
     }
 
     /// Names the keys that the request changes. Leaves out the values, because an invalid one may be a misplaced secret.

@@ -116,7 +116,7 @@ impl ManagedSettings {
         Self::from_objects(objects)
     }
 
-    fn from_objects(objects: impl IntoIterator<Item = (SettingKey, Json)>) -> Self {
+    pub(super) fn from_objects(objects: impl IntoIterator<Item = (SettingKey, Json)>) -> Self {
         let mut values = json!({});
         for (key, value) in objects {
             key.add(&mut values, value)

@@ -72,7 +72,11 @@ pub fn config(command: ConfigCommand) -> Result<()> {
         } => change::roll_back(
             &ApiClient::new(&options.api)?,
             &options,
-            &SettingsRollback { to, key },
+            &SettingsRollback {
+                to,
+                key,
+                undo: None,
+            },
             force,
         ),
     }

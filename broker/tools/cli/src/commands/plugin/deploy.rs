@@ -103,8 +103,8 @@ pub fn roll_back(name: &str, force: bool, options: &SettingsOptions) -> Result<(
         );
     }
     let rollback = SettingsRollback {
-        to: None,
         key: Some(key_of(&settings, name, false)),
+        ..SettingsRollback::default()
     };
     change::roll_back(&client, options, &rollback, force)
 }
