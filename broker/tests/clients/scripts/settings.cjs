@@ -11,7 +11,10 @@ const { withPage } = require("./chromium.cjs");
 
 const [url, broker, token, file] = process.argv.slice(2);
 
-const post = (page, path, body) => page.call(async (path, body) => (await import("./api.js")).post(path, body), path, body);
+const call = (page, operation, body) =>
+  page.call(async (operation, body) => (await import("./api.js")).callOperation(operation, {}, body), operation, body);
+/** Changes settings as another admin would. */
+const set = (page, values) => call(page, "update_settings", { set: values });
 const press = (page, label) => page.click("dialog[open] button:enabled", label);
 
 async function close(page, label = "Done") {
@@ -41,35 +44,55 @@ async function changeSettings(page) {
   await page.shows(/tenants\.acme\.max_connections: 5[^]*Valid/);
   await page.capture("settings-add");
 
-  await post(page, "settings", { set: { "limits.connections": 500 } });
-  await press(page, "Apply");
-  await page.shows("Someone else has changed the settings");
-  await press(page, "Review");
+  await set(page, { "limits.connections": 500 });
   await apply(page);
   await page.shows(/tenants\.acme\s+Managed/);
   await page.capture("settings-managed");
-
-  await page.click("[aria-label='Edit limits.connections']");
-  await page.enter("TOML", "limits.connections = 600");
+  await page.click("button", "Add settings");
   await press(page, "Review");
-  await page.shows("500 → 600");
-  await apply(page);
-  await page.shows("limits.connections = 600");
+  await page.shows("tenants.acme exists already");
+  await close(page, "Cancel");
+
   await page.click("[aria-label='Delete limits.connections']");
   await apply(page);
-
   await page.click("a", "History");
-  await page.shows(/4 \(current\)[^]*by admin[^]*600 → not set/);
+  await page.shows(/3 \(current\)[^]*by admin[^]*500 → not set/);
   await page.capture("settings-history");
-  await page.click("button", "Roll back to 2");
+  await page.click("[aria-label='Roll back to version 2']");
   await apply(page);
   await page.click("a", "Managed");
   await page.shows("limits.connections = 500");
 }
 
+async function editTogether(page) {
+  const edit = async (limit, others) => {
+    await page.click("[aria-label='Edit tenants.acme']");
+    await page.enter("TOML", `[[tenants]]\nname = "acme"\n${limit}`);
+    await set(page, others);
+    await press(page, "Review");
+  };
+  await edit("max_connections = 6", { "tenants.acme.max_sessions": 9 });
+  await page.shows(/Differences\s+\S+: 5 → 6\s+\S+ Valid/);
+  await apply(page);
+  await page.click("a", "History");
+  await page.click("[aria-label='Undo version 6']");
+  await page.shows(/Differences\s+\S+: 6 → 5\s+\S+ Valid/);
+  await set(page, { "tenants.later": {} });
+  await apply(page);
+  await page.click("a", "Managed");
+  await page.shows(/tenants\.later\s+Managed/);
+
+  await edit("max_connections = 7\nmax_sessions = 9", { "tenants.acme.max_connections": 8 });
+  await page.shows("by admin: tenants.acme.max_connections: 5 -> 8");
+  await close(page, "Cancel");
+  await page.click("[aria-label='Delete tenants.later']");
+  await page.shows("removing the tenant later disconnects 0 clients");
+  await close(page, "Cancel");
+}
+
 async function reloadFile(page) {
   const original = fs.readFileSync(file, "utf8");
-  for (const [line, expected] of [["colour = 1", /Result of the reload[^]*Failed[^]*colour/], ['data_dir = "other"', /Reloaded\s+Needs a restart:\s+data_dir/]]) {
+  for (const [line, expected] of [["colour = 1", /Failed[^]*colour[^]*Done/], ['data_dir = "other"', /Reloaded\s+Needs a restart:\s+data_dir/]]) {
     fs.writeFileSync(file, line + "\n" + original);
     await page.click("button", "Reload files");
     await press(page, "Reload");
@@ -114,14 +137,33 @@ async function writeRule(page, sensor) {
   await sensor.publishAsync("sensors/hall", '{"celsius": 10}');
   assert.deepEqual(await alert, { fahrenheit: 50 });
   await page.shows("> 5");
-  await page.click("[aria-label='Delete rule 1 of rules']");
+
+  await page.click("[aria-label='Edit rule 1 of rules']");
+  for (const value of ["89014103211118510720", "30,5"]) {
+    await page.enter("Value", value);
+    await press(page, "Review");
+    await page.shows(`cannot read the value \`${value}\``);
+  }
+  await page.enter("Value", "9007199254740993");
+  await press(page, "Review");
   await apply(page);
-  await page.shows("No rules.");
+  await page.shows("> 9007199254740993");
+
+  await set(page, { "plugins.rules.config.rules.1": { filter: "broken", topic: "out/{payload.id}" } });
+  await sensor.publishAsync("broken", "{}", { qos: 1 });
+  await page.shows(/rules: 1 of \d+ results? failed/);
+  await page.shows("out/{payload.id}");
+  await page.click("[aria-label='Delete rule 1 of rules']");
+  await page.until("only the deleted rule", () => /^(?![^]*broken)[^]*sensors/.test(document.querySelector("dialog .differences").innerText));
+  await apply(page);
+  await page.open(url + "#bridges");
+  await sensor.publishAsync("broken", "{}", { qos: 1 });
+  await page.shows(/results? failed/);
 }
 
 async function checkPreviewLimits(page) {
   const message = { topic: "a", payload: JSON.stringify({ list: Array(30).fill(1) }) };
-  const preview = (rule) => post(page, "rules/preview", { rule: { filter: "a", topic: "b", ...rule }, message });
+  const preview = (rule) => call(page, "preview_rule", { rule: { filter: "a", topic: "b", ...rule }, message });
   const split = await preview({ direction: "out", split: "{payload.list}" });
   assert.deepEqual([split.error, split.total, split.messages.length], [null, 30, 20]);
   assert.match((await preview({ filter: "c" })).error, /doesn't match/);
@@ -130,7 +172,7 @@ async function checkPreviewLimits(page) {
 
 async function compareShadow(page, sensor) {
   const acl = (topic) => ({ path: "builtin:acl-pattern", limits: { deadline: "50ms" }, config: { rules: [{ topic }], otherwise: "deny" } });
-  await post(page, "settings", { set: { "plugins.acl": acl("sensors/attic"), "plugins.next": { ...acl("other"), shadows: "acl" } } });
+  await set(page, { "plugins.acl": acl("sensors/attic"), "plugins.next": { ...acl("other"), shadows: "acl" } });
   await sensor.publishAsync("sensors/attic", "{}", { qos: 1 });
   await page.open(url + "#bridges");
   await page.shows(/Shadow plugin next[^]*publish sensors\/attic\s+allow → deny/);
@@ -146,15 +188,12 @@ withPage(async (page) => {
   await page.activate("Skip to content");
   assert.equal(await page.call(() => document.activeElement.id), "main");
   await changeSettings(page);
+  await editTogether(page);
   await writeRule(page, sensor);
   await checkPreviewLimits(page);
   await compareShadow(page, sensor);
   await page.open(url + "#settings/managed");
   await reloadFile(page);
-
-  await page.call((token) => sessionStorage.setItem("token", token), token + " as read");
-  await page.send("Page.reload");
-  await page.shows(/tenants\.acme\s+Managed\s+View[^]*Changes need the role admin/);
   assert.deepEqual(page.output.filter((line) => !/status of (409|422)/.test(line)), []);
   console.log("ok");
 }).then(() => process.exit(0), (error) => {

@@ -38,6 +38,16 @@ async function findDevice(page) {
   assert.deepEqual(page.output.filter((line) => !/status of 404/.test(line)), []);
 }
 
+async function addTenant(page) {
+  await page.open(url + "#tenants");
+  await page.click("button", "Add tenant");
+  await page.enter("TOML", '[[tenants]]\nname = "nadir"');
+  for (const label of ["Review", "Apply", "Done"]) await page.click("dialog[open] button", label);
+  await page.click("a", "nadir");
+  await page.click("a", "Show settings");
+  await page.shows(/tenants\.nadir\s+Managed/);
+}
+
 withPage(async (page) => {
   const pump = await mqtt.connectAsync(broker, { clientId: "pump", username: "ada@acme" });
   await pump.publishAsync("hall/manual", "x".repeat(2000), { qos: 1, retain: true });
@@ -56,6 +66,7 @@ withPage(async (page) => {
   assert.deepEqual(page.output, []);
   await pump.endAsync();
   await findDevice(page);
+  await addTenant(page);
   console.log("ok");
 }).then(() => process.exit(0), (error) => {
   console.error(error);

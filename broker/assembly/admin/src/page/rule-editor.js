@@ -6,7 +6,7 @@ import { field, select, textArea, textInput } from "./forms.js";
 import { withCode } from "./parts.js";
 import { rulePreview } from "./rule-preview.js";
 
-/** @typedef {{ at: string, is: string, value?: unknown }} Condition */
+/** @typedef {{ at: string, is: string, value_text?: string }} Condition Only the broker reads the value. */
 /**
  * Entry of `config.rules` of the plugin.
  * @typedef {{ filter: string, topic: string, when?: Condition[], split?: string, payload?: string, format?: string,
@@ -33,7 +33,7 @@ export function ruleFields(rule) {
     ...rule, filter: filter.value, topic: topic.value, split: split.value || undefined, when: conditions.read(),
     payload: payload.value || (rule.payload === "" ? "" : undefined),
     format: rule.format || format.value !== "json" ? format.value : undefined,
-    qos: qos.value ? Number(qos.value) : undefined, retain: retain.value ? retain.value === "true" : undefined,
+    qos: [0, 1, 2].find((level) => String(level) === qos.value), retain: retain.value ? retain.value === "true" : undefined,
   });
   const preview = rulePreview(read);
   const form = h("div.fields", { oninput: preview.clear },
@@ -55,9 +55,9 @@ function conditionFields(initial) {
   /** @param {Condition} condition */
   function addRow(condition) {
     const at = textInput("at", { value: condition.at, placeholder: "{payload.celsius}" }), is = select("is", OPERATORS, condition.is);
-    const value = textInput("value", { value: JSON.stringify(condition.value), disabled: WITHOUT_VALUE.includes(condition.is) });
+    const value = textInput("value", { value: condition.value_text, placeholder: '30.5 or "text"', disabled: WITHOUT_VALUE.includes(condition.is) });
     is.onchange = () => { value.disabled = WITHOUT_VALUE.includes(is.value); };
-    const read = () => ({ at: at.value, is: is.value, value: value.disabled ? undefined : parseValue(value.value) });
+    const read = () => ({ at: at.value, is: is.value, value_text: value.disabled ? undefined : value.value });
     function onclick() {
       readers.delete(read);
       row.remove();
@@ -77,13 +77,4 @@ function conditionFields(initial) {
   };
   initial.forEach(addRow);
   return { nodes: [list, h("div", add)], read: () => (readers.size ? [...readers].map((read) => read()) : undefined) };
-}
-
-/** Reads a value as JSON, such as `30`, `true` or `"30"`, or else as text. @param {string} text */
-function parseValue(text) {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return text;
-  }
 }

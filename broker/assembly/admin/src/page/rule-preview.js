@@ -1,7 +1,7 @@
 // @ts-check
 // Preview of a rule on a recent or entered message. The broker evaluates the rule.
 
-import { get, post, query } from "./api.js";
+import { callOperation } from "./api.js";
 import { fill, h } from "./dom.js";
 import { errorLines, field, select, textArea, textInput } from "./forms.js";
 import { icon, topicText } from "./parts.js";
@@ -33,7 +33,7 @@ export function rulePreview(readRule) {
   async function findMessages() {
     const { filter } = readRule();
     // The preview reports an invalid filter.
-    const load = (/** @type {string} */ wanted) => get("topics/list" + query({ filter: wanted, sort: "messages", limit: MAX_MESSAGES }))
+    const load = (/** @type {string} */ wanted) => callOperation("list_topics", { filter: wanted, sort: "messages", limit: MAX_MESSAGES })
       .then(({ topics }) => topics, () => []);
     const found = filter ? await Promise.all([filter, "$tenant/+/" + filter].map(load)) : [];
     if (filter !== readRule().filter) return;
@@ -51,7 +51,7 @@ export function rulePreview(readRule) {
     payload.value = sample?.payload ?? "";
     payload.placeholder = sample?.payload_base64 ? "Binary payload" : "";
     const isCut = sample && fromApi(sample).data.length < sample.bytes;
-    fill(note, !entries.length && "No recent message matches the filter. Enter one.",
+    fill(note, !entries.length && "Found no recent message. Enter one.",
       isCut && [icon("warn"), "Only the start of this payload is available. Complete or replace it."]);
     clear();
   }
@@ -59,7 +59,7 @@ export function rulePreview(readRule) {
     const request = ++lastRequest, base64 = !payload.value && sample?.payload_base64;
     const message = { topic: topic.value, payload: base64 ? { base64 } : payload.value, qos: sample?.qos, retain: sample?.retain };
     fill(results, h("p", "Running …"));
-    const shown = await post("rules/preview", { rule: readRule(), message, client_id: splitTenant(sample?.client_id ?? "preview").local })
+    const shown = await callOperation("preview_rule", {}, { rule: readRule(), message, client_id: splitTenant(sample?.client_id ?? "preview").local })
       .then(describe, (error) => errorLines(error.message));
     if (request === lastRequest) fill(results, shown);
   }

@@ -1,99 +1,79 @@
 // @ts-check
 // Rules page: the rules of all plugins with the path `builtin:rules`. Changes go through the managed settings.
 
-import { get, poll } from "./api.js";
+import { action } from "./actions.js";
 import { fill, h } from "./dom.js";
-import { heading, icon, topicText, withCode } from "./parts.js";
+import { table } from "./lists.js";
+import { view } from "./loading.js";
+import { heading, icon, topicText } from "./parts.js";
 import { ruleFields } from "./rule-editor.js";
-import { changeDialog, obstacle, owner } from "./settings-dialogs.js";
-import { RequestError } from "./words.js";
+import { changing, editAndDelete, obstacle, owner, reviewed } from "./settings-dialogs.js";
+import { count, some } from "./words.js";
 
-/** @typedef {import("./rule-editor.js").Rule} Rule */
-/** @typedef {import("./settings-dialogs.js").Editor} Editor */
 /** @typedef {import("./settings-dialogs.js").Settings} Settings */
 /** @typedef {import("./settings-dialogs.js").SettingsObject} SettingsObject */
+/** @typedef {{ name: string, node: string, class: string, values: Record<string, number> }} LoadedPlugin */
 
 /** Settings of the plugin that the first rule creates. */
 const NEW_PLUGIN = { path: "builtin:rules", grants: { broker: true }, limits: { deadline: "10ms" } };
 
 /** @param {AbortSignal} signal */
-export async function rules(signal) {
-  const { role } = await get("access", signal), list = h("div.view");
-  const add = h("button.main", { onclick: () => addRule(editor) }, "Add rule …");
-  /** @type {Settings} */
-  let settings;
-  const refresh = poll(signal, 5, () => "settings", (/** @type {Settings} */ response) => {
-    settings = response;
-    const reason = obstacle(settings, role), all = plugins(settings);
-    add.toggleAttribute("disabled", Boolean(reason));
-    fill(list, all.map((plugin) => section(plugin, editor, plugin.managed && !reason)),
-      !all.length && h("p", "No rules yet. A rule can raise an alert above a threshold, convert a payload, or split an array."),
-      reason && h("p", icon("warn"), withCode(reason)));
-  });
-  /** @type {Editor} */
-  const editor = { settings: () => settings, refresh };
-  await refresh();
-  return { body: [heading("Rules", "Messages that the broker derives from published ones", add), list] };
+export function rules(signal) {
+  const add = h("span"), failures = view(signal, { seconds: 5, question: () => "plugins", show: showFailures });
+  /** @param {Settings} settings */
+  function show(settings) {
+    const all = settings.objects.filter((object) => object.rules);
+    fill(add, action({ ...changing(settings), operation: "update_settings", label: "Add rule", look: "main", ask: () => addRule(settings) }));
+    return [all.map((plugin) => section(settings, plugin)), obstacle(settings),
+      !all.length && h("p.nothing", "No rules yet. A rule can raise an alert above a threshold, convert a payload, or split an array.")];
+  }
+  return { body: [heading("Rules", "Messages that the broker derives from published ones", add), failures.node,
+    view(signal, { seconds: 5, question: () => "settings", show }).node] };
 }
 
-/** @param {Settings} settings */
-const plugins = ({ objects }) => objects.filter(({ key, value }) => key.startsWith("plugins.") && value.path === NEW_PLUGIN.path);
-/** @type {(plugin: SettingsObject | undefined) => Rule[]} */
-const rulesOf = (plugin) => (Array.isArray(plugin?.value.config?.rules) ? plugin.value.config.rules : []);
+/** Returns the icon and the state of a plugin that has failed to derive messages. @param {LoadedPlugin} plugin */
+export const failedResults = ({ class: kind, values: { failed = 0, derived = 0 } }) =>
+  (kind === "filter" && failed > 0 ? [derived ? "warn" : "bad", `${count(failed)} of ${some(failed + derived, "result")} failed`] : null);
+
+/** @param {{ plugins: LoadedPlugin[] }} loaded */
+const showFailures = ({ plugins }) => plugins.map((plugin) => {
+  const [shape, state] = failedResults(plugin) ?? [];
+  return state && h("p", icon(shape), h("b", plugin.name), `: ${state} on ${plugin.node}. See its log.`);
+});
+
 /** Returns the keys of the remote systems whose `map` is a plugin. @param {Settings} settings @param {SettingsObject} plugin */
 const mappedSystems = ({ objects }, plugin) => objects.filter(({ value }) => value?.map === plugin.value.name).map(({ key }) => key);
 
-/** @param {SettingsObject} plugin @param {Editor} editor @param {boolean} isEditable */
-function section(plugin, editor, isEditable) {
-  const systems = mappedSystems(editor.settings(), plugin);
-  const rows = rulesOf(plugin).map((rule, index) => {
-    const name = `rule ${index + 1} of ${plugin.value.name}`;
-    const conditions = (rule.when ?? []).map(({ at, is, value }) => [at, is, JSON.stringify(value)].join(" ").trim());
-    return h("tr", h("td.topic", h("code", topicText(String(rule.filter))), rule.direction && h("small", ` (${rule.direction})`),
-      rule.split && h("p", "for each of ", h("code", rule.split)), conditions.map((text, at) => h("p", at ? "and " : "if ", h("code", text)))),
-    h("td.topic", h("code", "→ ", topicText(String(rule.topic))), rule.retain && h("small", " (retained)"), h("p", h("code", rule.payload))),
-    h("td.actions", isEditable && [
-      h("button", { onclick: () => editRule(editor, plugin.key, rule), "data-row": "", "aria-label": `Edit ${name}` }, "Edit …"),
-      h("button.danger", { onclick: () => deleteRule(editor, plugin.key, rule), "aria-label": `Delete ${name}` }, "Delete …")]));
+/** @param {Settings} settings @param {SettingsObject} plugin */
+function section(settings, plugin) {
+  const systems = mappedSystems(settings, plugin);
+  const rows = (plugin.rules ?? []).map((rule, index) => {
+    const key = `${plugin.key}.config.rules.${index}`, target = `rule ${index + 1} of ${plugin.value.name}`;
+    const conditions = (rule.when ?? []).map(({ at, is, value_text: value }) => [at, is, value].join(" ").trim());
+    return h("tr", { "data-row": "", tabindex: -1 },
+      h("td.topic", h("code", topicText(String(rule.filter))), rule.direction && h("small", ` (${rule.direction})`),
+        rule.split && h("p", "for each of ", h("code", rule.split)), conditions.map((text, at) => h("p", at ? "and " : "if ", h("code", text)))),
+      h("td.topic", h("code", "→ ", topicText(String(rule.topic))), rule.retain && h("small", " (retained)"), h("p", h("code", rule.payload))),
+      h("td.actions", editAndDelete(key, { ...changing(settings, plugin.managed), target, ask: () => editRule(key, rule) })));
   });
   return h("section.rules", { "data-id": `${plugin.managed}/${plugin.key}` }, h("h2", plugin.key),
     h("p", owner(plugin), systems.length > 0 && `. Its results replace the messages of ${systems.join(", ")}.`),
-    h("table.access", h("thead", h("tr", h("th", "Source"), h("th", "Result"), h("th.actions", "Actions"))),
-      h("tbody", rows.length ? rows : h("tr", h("td.nothing", { colspan: 3 }, "No rules.")))));
+    table(".access", ["Source", "Result", "Actions.actions"], rows, "No rules."));
 }
 
-/** Adds a rule to the first managed plugin that sees all published messages, or to a new one. @param {Editor} editor */
-function addRule(editor) {
-  const { fields, read } = ruleFields({ filter: "", topic: "" });
-  /** @param {Settings} base */
-  function request(base) {
-    const plugin = plugins(base).find((one) => one.managed && !one.ignored && !one.value.listeners?.length && !mappedSystems(base, one).length);
-    if (plugin) return { set: { [`${plugin.key}.config.rules.${rulesOf(plugin).length}`]: read() } };
-    const taken = new Set(base.objects.map(({ key }) => key));
-    let key = "plugins.rules";
-    for (let number = 2; taken.has(key); number++) key = "plugins.rules-" + number;
-    return { set: { [key]: { ...NEW_PLUGIN, config: { rules: [read()] } } } };
-  }
-  changeDialog(editor, { title: "Add rule", fields, request });
+/** Adds a rule to the first managed plugin that sees all published messages, or to a new one. @param {Settings} settings */
+function addRule(settings) {
+  const plugin = settings.objects.find((one) =>
+    one.rules && one.managed && !one.ignored && !one.value.listeners?.length && !mappedSystems(settings, one).length);
+  if (plugin) return editRule(`${plugin.key}.config.rules.${plugin.rules?.length}`);
+  const taken = new Set(settings.objects.map(({ key }) => key));
+  let key = "plugins.rules";
+  for (let number = 2; taken.has(key); number++) key = "plugins.rules-" + number;
+  return editRule(`${key}.config.rules.0`, undefined, { [key]: NEW_PLUGIN });
 }
 
-/** @param {Editor} editor @param {string} plugin @param {Rule} rule */
-function editRule(editor, plugin, rule) {
+/** @param {string} key @param {import("./rule-editor.js").Rule} [rule] @param {object} [set] Other values to set. */
+function editRule(key, rule = { filter: "", topic: "" }, set = {}) {
   const { fields, read } = ruleFields(rule);
-  changeDialog(editor, { title: "Edit rule", fields, request: (base) => ({ set: { [keyOf(base, plugin, rule)]: read() } }) });
-}
-
-/** @param {Editor} editor @param {string} plugin @param {Rule} rule */
-const deleteRule = (editor, plugin, rule) =>
-  changeDialog(editor, { title: `Delete the rule for ${rule.filter}?`, request: (base) => ({ unset: [keyOf(base, plugin, rule)] }) });
-
-/**
- * Finds a rule by its content, because its index changes when another operator deletes an earlier rule.
- * @param {Settings} base @param {string} plugin @param {Rule} rule
- */
-function keyOf(base, plugin, rule) {
-  const all = rulesOf(plugins(base).find(({ key, managed }) => managed && key === plugin));
-  const index = all.includes(rule) ? all.indexOf(rule) : all.findIndex((other) => JSON.stringify(other) === JSON.stringify(rule));
-  if (index < 0) throw new RequestError("Someone else has changed or deleted this rule.", 404);
-  return `${plugin}.config.rules.${index}`;
+  return reviewed({ fields, read: () => ({ set, set_rules: { [key]: read() } }) });
 }

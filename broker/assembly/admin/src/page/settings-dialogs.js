@@ -1,20 +1,20 @@
 // @ts-check
 // Dialogs that change the managed settings. Each shows the differences first, and then the result on each node.
 
-import { post, query } from "./api.js";
+import { action, run } from "./actions.js";
 import { fill, h } from "./dom.js";
-import { errorLines, field, formDialog, select, textArea } from "./forms.js";
-import { icon, showDialog, withCode } from "./parts.js";
+import { errorLines, field, select, textArea } from "./forms.js";
+import { notesOn, reloadViews } from "./loading.js";
+import { icon, warning, withCode } from "./parts.js";
 import { RequestError } from "./words.js";
 
-/** @typedef {{ key: string, managed: boolean, origin: string, ignored: boolean, value: any, toml: string }} SettingsObject */
+/**
+ * @typedef {{ key: string, managed: boolean, origin: string, ignored: boolean, value: any, toml: string,
+ *   rules?: import("./rule-editor.js").Rule[] }} SettingsObject
+ */
 /** @typedef {{ version: number, objects: SettingsObject[], read_only: string | null }} Settings */
 /** @typedef {{ node: string, state: string, error?: string | null, ignored?: string[], pending_restart?: string[], notes?: string[] }} NodeResult */
 /** @typedef {{ version: number, changes: string[], warnings: string[], nodes: NodeResult[], confirm?: string, catalog_digest?: string }} Changed */
-/**
- * The page that opens a dialog.
- * @typedef {{ settings: () => Settings, refresh: () => Promise<unknown> }} Editor
- */
 
 const MAX_UPLOAD_BYTES = 32 << 20;
 /** Icon and label for each state of a node. @type {Record<string, string[]>} */
@@ -33,9 +33,8 @@ const EXAMPLES = {
   Other: "",
 };
 
-/** Explains why the user can't change the managed settings, if so. @param {Settings} settings @param {string} role */
-export const obstacle = ({ read_only: reason }, role) =>
-  (reason ? `Read-only: ${reason}.` : role !== "admin" && `Changes need the role admin. Your token has the role ${role}.`);
+/** Explains why nobody can change the managed settings, if so. @param {Settings} settings */
+export const obstacle = ({ read_only: reason }) => reason && warning(`Read-only: ${reason}.`);
 
 /** @param {SettingsObject} object */
 export const owner = ({ managed, origin, ignored }) => (!managed ? `Read-only, from ${origin}`
@@ -58,80 +57,73 @@ export const nodeResults = (nodes) => h("ul.results", nodes.map(({ node, state, 
     notes.length > 0 && differences(notes), pending.length > 0 && [h("p", icon("warn"), "Needs a restart:"), differences(pending)]);
 }));
 
-/**
- * Shows a dialog that checks a change with a dry run, and applies it once the user has seen the differences. A change
- * without `fields` is checked at once.
- * @param {Editor} editor
- * @param {{ title: string, note?: string, fields?: unknown[], path?: string, request: (base: Settings) => object }} change
- */
-export function changeDialog(editor, { title, note, fields, path = "settings", request }) {
-  const review = h("section.review", { role: "status" });
-  let base = editor.settings();
-  /** Request whose differences are on the screen, as JSON. */
-  let reviewed = "";
-  /** Code that accepts the effects on the screen, such as deleted messages. */
-  let code = "";
-  /** State of the queues, streams and rules with which the differences on the screen were computed. */
-  let digest = "";
+/** Returns the common part of the actions that change these settings. The broker keeps later changes. @param {Settings} settings */
+export const changing = ({ version, read_only: reason }, isManaged = true) => ({
+  isPossible: isManaged && !reason, body: { base_version: version },
+  done: (/** @type {Changed} */ { version, changes, nodes }) =>
+    (changes.length ? [h("p", `Saved as version ${version}.`), nodeResults(nodes)] : "The settings have this change already."),
+});
 
-  /** @param {unknown} [content] */
-  function showReview(content, accepted = "") {
-    reviewed = accepted;
-    button.textContent = accepted ? "Apply" : "Review";
-    fill(review, content);
-  }
-  async function attempt() {
-    const body = request(base), text = JSON.stringify(body), isDryRun = text !== reviewed;
-    fill(review, h("p", isDryRun ? "Checking …" : "Applying …"));
-    if (isDryRun) digest = "";
-    /** @type {Changed} */
-    const result = await post(path + query({ version: String(base.version), catalog_digest: digest, dry_run: isDryRun, confirm: code }), body);
-    code = result.confirm ?? "";
-    digest = result.catalog_digest ?? "";
-    const outcome = [result.warnings.map((warning) => h("p", icon("warn"), withCode(warning))), nodeResults(result.nodes)];
-    if (!isDryRun) return () => showDialog(`Saved as version ${result.version}`, outcome);
-    if (result.changes.length) showReview([h("h3", "Differences"), differences(result.changes), outcome], text);
-    else showReview(h("p", "No differences."));
+/**
+ * Returns a dialog that checks a change with a dry run, and applies it once the user has seen the differences. A change
+ * without `fields` is checked at once. One that `isPinned` fails if the settings get another version after the check.
+ * @param {{ effects?: string[], fields?: unknown[], read?: () => object, isPinned?: boolean }} change
+ * @returns {import("./actions.js").Question}
+ */
+export function reviewed({ effects, fields, read = () => ({}), isPinned }) {
+  const review = h("section.review", { role: "status" }), content = h("div.fields", fields, review);
+  /** Request whose differences are on the screen, as JSON, with the parameters that accept them. */
+  let shown = { text: "", parameters: {} };
+
+  /** @param {import("./actions.js").Step} step */
+  async function send({ call, setVerb }) {
+    /** @param {unknown} [parts] */
+    function show(parts, text = "", parameters = {}) {
+      shown = { text, parameters };
+      setVerb(text ? "Apply" : "Review");
+      fill(review, parts);
+    }
+    // An error stays visible while the user corrects it.
+    content.oninput = () => shown.text && show();
+    const body = read(), text = JSON.stringify(body), isReviewed = text === shown.text;
+    fill(review, h("p", isReviewed ? "Applying …" : "Checking …"));
+    try {
+      /** @type {Changed} */
+      const result = await call({ body, parameters: isReviewed ? shown.parameters : { dry_run: true } });
+      if (isReviewed) return result;
+      const { version, changes, nodes, confirm, catalog_digest: digest } = result;
+      if (changes.length) show([h("h3", "Differences"), differences(changes), notesOn(result), nodeResults(nodes)],
+        text, { confirm, catalog_digest: digest, version: isPinned && version });
+      else show([h("p", "No differences."), notesOn(result)]);
+    } catch (error) {
+      if (!(error instanceof RequestError) || error.status === 401 || !review.isConnected) throw error;
+      show(errorLines(error.message));
+      reloadViews();
+    }
     return null;
   }
-  /** @param {unknown} error */
-  async function refused(error) {
-    showReview();
-    if (!(error instanceof RequestError) || !form.isConnected) throw error;
-    if (error.status === 409) await editor.refresh();
-    const isOutdated = error.status === 409 && editor.settings().version !== base.version;
-    if (isOutdated) base = editor.settings();
-    showReview(isOutdated ? h("p.error", icon("warn"), "Someone else has changed the settings. Review your change again.")
-      : errorLines(error.message));
-    return null;
-  }
-  const { form, button } = formDialog({ title, verb: "Review", isWide: true, refresh: editor.refresh,
-    content: [note && h("p", note), fields, review], send: () => attempt().catch(refused) });
-  // An error stays visible while the user corrects it.
-  form.addEventListener("input", () => reviewed && showReview());
-  if (!fields) form.requestSubmit();
+  return { effects, fields: [content], isWide: true, verb: "Review", startsAtOnce: !fields, send };
 }
 
-/** Adds objects as TOML, or edits one. @param {Editor} editor @param {SettingsObject} [object] */
-export function editObject(editor, object) {
-  const toml = textArea("toml", object?.toml ?? EXAMPLES.Tenant, { rows: 10, required: true });
+/** Offers to edit and to delete a value. @param {string} key @param {Omit<import("./actions.js").Action, "operation" | "label">} edit */
+export const editAndDelete = (key, edit) => [
+  action({ ...edit, operation: "update_settings", label: "Edit" }),
+  action({ ...edit, operation: "update_settings", label: "Delete", look: "danger", ask: () => reviewed({ read: () => ({ unset: [key] }) }) }),
+];
+
+/** Offers to add objects as TOML. The broker refuses a name that exists. @param {Settings} settings @param {string} label */
+export const addObjects = (settings, label) => action({
+  ...changing(settings), operation: "update_settings", label, look: "main", body: { only_new: true }, ask: () => tomlEditor(),
+});
+
+/** Returns a dialog that edits an object. Without its `text`, it offers examples. @param {string} [text] */
+export function tomlEditor(text) {
+  const toml = textArea("toml", text ?? EXAMPLES.Tenant, { rows: 10, required: true });
   const example = select("example", Object.fromEntries(Object.keys(EXAMPLES).map((name) => [name, name])));
   example.onchange = () => { toml.value = EXAMPLES[example.value]; };
-  changeDialog(editor, {
-    title: object ? `Edit ${object.key}` : "Add settings", request: () => ({ toml: toml.value }),
-    fields: [!object && field("Example", example), field("TOML", toml),
-      h("small", withCode("Each object replaces the one with the same name. `(secret)` keeps a stored secret.")), uploadField(toml)],
-  });
+  return reviewed({ read: () => ({ toml: toml.value }), fields: [!text && field("Example", example), field("TOML", toml),
+    text && h("small", withCode("`(secret)` keeps a stored secret.")), uploadField(toml)] });
 }
-
-/** @param {Editor} editor @param {string} key */
-export const deleteObject = (editor, key) => changeDialog(editor, { title: `Delete ${key}?`, request: () => ({ unset: [key] }) });
-
-/** @param {Editor} editor @param {number} to */
-export const rollBack = (editor, to) => changeDialog(editor, {
-  title: `Roll back to version ${to}?`, path: "settings/rollback", request: () => ({ to }),
-  note: "This undoes all later versions, with their changes of queues, streams and access rules. Removed or replaced admin tokens don't return.",
-});
 
 /** Creates a field that uploads a file, and inserts its name at the cursor. @param {HTMLTextAreaElement} toml */
 function uploadField(toml) {
@@ -140,10 +132,14 @@ function uploadField(toml) {
   async function upload(file) {
     if (file.size > MAX_UPLOAD_BYTES) throw new Error("The file is larger than 32 MiB.");
     fill(state, "Uploading …");
-    const { path } = await post("settings/uploads", { content_base64: await readBase64(file) });
+    await run({ operation: "upload_file", label: "Upload", target: file.name, body: { content_base64: await readBase64(file) }, done });
+  }
+  /** @param {{ path: string }} uploaded */
+  function done({ path }) {
     toml.setRangeText(path);
     toml.dispatchEvent(new Event("input", { bubbles: true }));
-    fill(state, `Uploaded ${file.name} as `, h("code", path));
+    fill(state, "Uploaded as ", h("code", path));
+    return "The file was uploaded.";
   }
   input.onchange = () => input.files?.[0] && upload(input.files[0]).catch((error) => fill(state, icon("bad"), error.message));
   return [field("Upload a plugin or certificate, and insert its path at the cursor", input), state];

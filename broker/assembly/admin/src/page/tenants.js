@@ -1,11 +1,14 @@
 // @ts-check
 // Tenants page: usage and quotas of each tenant. The callers of a tenant get their own as the overview.
 
-import { poll, query } from "./api.js";
-import { caller, ownPrefix } from "./caller.js";
+import { get, query } from "./api.js";
+import { caller, may, ownPrefix } from "./caller.js";
 import { fill, h } from "./dom.js";
-import { bar, commands, facts, heading, icon } from "./parts.js";
-import { bytes, count, joinNames, link } from "./words.js";
+import { table } from "./lists.js";
+import { view } from "./loading.js";
+import { bar, facts, heading, icon } from "./parts.js";
+import { addObjects, obstacle } from "./settings-dialogs.js";
+import { bytes, count, link } from "./words.js";
 
 /**
  * @typedef {{ name: string, configured: boolean }
@@ -13,78 +16,66 @@ import { bytes, count, joinNames, link } from "./words.js";
  *     | "received_bytes" | "sent_bytes" | "throttled" | "refused_connections" | "refused_messages"
  *     | "stream_bytes" | "buffered_bytes" | "states" | "state_bytes", number>
  *   & Record<"max_connections" | "max_sessions" | "max_stored_bytes" | "messages_per_second" | "bytes_per_second", number | null>} Tenant
- * @typedef {{ tenants: Tenant[], missing: string[] }} Listing
  * @typedef {(counter: "received" | "sent" | "throttled") => number | undefined} Rates
+ * @typedef {{ tenants: Tenant[], missing: string[], at: number, rates: (tenant: Tenant) => Rates }} Listing
  */
 
-const UPDATE_SECONDS = 2;
-
 /** @param {AbortSignal} signal */
-export async function tenants(signal) {
-  const rows = h("tbody"), notes = h("div.notes"), panel = h("aside.panel.feed", { hidden: true, "aria-label": "Selected tenant" });
-  const table = h("table.feeds", { "aria-label": "Tenants" }, h("thead", h("tr", h("th", "Name"), h("th.number", "Clients"),
-    h("th.number.wide", "In/s"), h("th.number.wide", "Out/s"), h("th.number.medium", "Stored"), h("th", "State"))), rows);
-  const samples = new Samples();
+export function tenants(signal) {
+  const add = h("span"), titles = ["Name", "Clients.number", "In/s.number.wide", "Out/s.number.wide", "Stored.number.medium", "State"];
   let selected = "";
-
-  function draw() {
-    fill(rows, [...samples.latest.byName.values()].map((tenant) => row(tenant, samples.rates(tenant))));
-    const tenant = samples.latest.byName.get(selected);
-    panel.hidden = !selected;
-    fill(panel, selected && [h("header", h("h2", selected), h("a.close", { href: link("tenants"), "aria-label": "Close" }, "×")),
-      tenant ? details(tenant) : h("p", "No tenant has this name.")]);
+  const list = tenantView(signal, ({ tenants, rates }) => h("div.split",
+    h("div", table(".feeds", titles, tenants.map((tenant) => row(tenant, rates(tenant))), "No tenants yet.")),
+    selected && panel(selected, tenants.find(({ name }) => name === selected))));
+  /** @param {import("./settings-dialogs.js").Settings} settings */
+  function show(settings) {
+    fill(add, addObjects(settings, "Add tenant"));
+    return obstacle(settings);
   }
-  await poll(signal, UPDATE_SECONDS, () => "tenants", (/** @type {Listing} */ { tenants, missing }) => {
-    samples.add(tenants);
-    table.hidden = !tenants.length;
-    fill(notes, !tenants.length && [h("p", "No tenants. Add one to the configuration:"), commands("[[tenants]]", 'name = "acme"')],
-      missing.length > 0 && h("p", icon("warn"), `No response from ${joinNames(missing)}.`));
-    draw();
-  })();
-  return {
-    body: [heading("Tenants", "Usage and quotas of each tenant"), h("div.split", h("div", table, notes), panel)],
-    select(name = "") {
-      selected = name;
-      draw();
-    },
-  };
+  function select(name = "") {
+    selected = name;
+    list.draw();
+  }
+  return { select, body: [heading("Tenants", "Usage and quotas of each tenant", add), list.node,
+    view(signal, { question: () => "settings", show }).node] };
 }
 
 /** @param {AbortSignal} signal */
-export async function tenantOverview(signal) {
-  const state = h("span"), figures = h("section.tenant"), samples = new Samples();
-  await poll(signal, UPDATE_SECONDS, () => "tenants", (/** @type {Listing} */ { tenants, missing }) => {
-    samples.add(tenants);
-    const [tenant] = tenants, rates = samples.rates(tenant), problem = problemOf(tenant, rates);
-    fill(state, icon(problem ? "warn" : "on"), problem || "Working", missing.length > 0 && `. No response from ${joinNames(missing)}.`);
-    fill(figures, h("div.legend", [["Connected", count(tenant.connections)], ["In/s", rate(rates("received"))], ["Out/s", rate(rates("sent"))]]
-      .map(([name, value]) => h("div.key", h("b", value), h("p", name)))), details(tenant));
-  })();
-  return { body: [heading("Tenant " + caller.tenant, state), figures,
+export function tenantOverview(signal) {
+  const figures = tenantView(signal, ({ tenants: [tenant], rates: ratesOf }) => {
+    const rates = ratesOf(tenant), problem = problemOf(tenant, rates);
+    const keys = [["Connected", count(tenant.connections)], ["In/s", rate(rates("received"))], ["Out/s", rate(rates("sent"))]];
+    return h("section.tenant", h("p", icon(problem ? "warn" : "on"), problem || "Working"),
+      h("div.legend", keys.map(([name, value]) => h("div.key", h("b", value), h("p", name)))), details(tenant));
+  });
+  return { body: [heading("Tenant " + caller.tenant, "Usage and quotas"), figures.node,
     h("p", "Here, your topics and client IDs start with ", h("code", ownPrefix()), ". Your clients use them without this prefix.")] };
 }
 
-/** The last two responses, whose differences give the rates. */
-class Samples {
-  /** @type {{ at: number, byName: Map<string, Tenant> }} */
-  latest = { at: 0, byName: new Map() };
-  #previous = this.latest;
-
-  /** @param {Tenant[]} tenants */
-  add(tenants) {
-    this.#previous = this.latest;
-    this.latest = { at: performance.now(), byName: new Map(tenants.map((tenant) => [tenant.name, tenant])) };
+/** Creates a view of the tenants, with the rates since the previous answer. @param {AbortSignal} signal @param {(listing: Listing) => unknown} show */
+function tenantView(signal, show) {
+  /** @type {Omit<Listing, "rates">} */
+  let latest = { tenants: [], missing: [], at: 0 };
+  /** @type {(path: string, ended: AbortSignal) => Promise<Listing>} */
+  async function fetch(path, ended) {
+    const answer = await get(path, ended), at = performance.now(), seconds = (at - latest.at) / 1000;
+    // The sums jump when a node stops or starts to respond, and fall when it restarts.
+    const earlier = new Map(String(answer.missing) === String(latest.missing) ? latest.tenants.map((one) => [one.name, one]) : []);
+    latest = { ...answer, at };
+    return { ...latest, rates: (tenant) => (counter) => {
+      const before = earlier.get(tenant.name);
+      return before && Math.max(tenant[counter] - before[counter], 0) / seconds;
+    } };
   }
-
-  /** @param {Tenant} tenant @returns {Rates} */
-  rates(tenant) {
-    const before = this.#previous.byName.get(tenant.name), seconds = (this.latest.at - this.#previous.at) / 1000;
-    // The sums fall when a node restarts.
-    return (counter) => before && Math.max(tenant[counter] - before[counter], 0) / seconds;
-  }
+  return view(signal, { seconds: 2, question: () => "tenants", fetch, show });
 }
 
-/** @param {number | undefined} value */
+/** @param {string} name @param {Tenant} [tenant] */
+const panel = (name, tenant) => h("aside.panel.feed", { "aria-label": "Selected tenant" },
+  h("header", h("h2", name), h("a.close", { href: link("tenants"), "aria-label": "Close" }, "×")),
+  tenant ? details(tenant) : h("p.nothing", "No tenant has this name."));
+
+/** @param {number} [value] */
 const rate = (value) => (value === undefined ? "–" : count(value));
 
 /** @param {Tenant} tenant */
@@ -131,5 +122,6 @@ const details = (tenant) => [
     ["Refused messages", count(tenant.refused_messages)],
   ]),
   h("div.tools", h("a", { href: link("clients") + query({ search: `$tenant/${tenant.name}/` }) }, "Show clients"),
-    h("a", { href: link("topics") + query({ search: `$tenant/${tenant.name}/#` }) }, "Show topics")),
+    h("a", { href: link("topics") + query({ search: `$tenant/${tenant.name}/#` }) }, "Show topics"),
+    may("get_settings") && h("a", { href: link("settings", "managed") + query({ search: `tenants.${tenant.name}` }) }, "Show settings")),
 ];
