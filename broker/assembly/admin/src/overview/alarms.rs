@@ -45,7 +45,8 @@ impl MergedAlarm {
 }
 
 /// Returns the alarms of all nodes: active ones first, then the newest first. Alarms that several nodes have for one
-/// problem at the same time become one. `own_name` is the name of this node.
+/// problem at the same time become one. Once that is cleared, it has the description of the earliest, which is the closest
+/// to the cause. `own_name` is the name of this node.
 pub fn merged(records: &Records, own_name: &str) -> Vec<MergedAlarm> {
     let copies = records.copies.values().map(|it| (&*it.name, &it.record));
     let mut alarms = Vec::new();
@@ -60,11 +61,13 @@ pub fn merged(records: &Records, own_name: &str) -> Vec<MergedAlarm> {
             Some(last)
                 if last.alarm.has_same_problem(alarm) && alarm.raised_at <= end(&last.alarm) =>
             {
-                if end(alarm) > end(&last.alarm) {
+                if alarm.is_active() && !last.alarm.is_active() {
                     last.alarm = Alarm {
                         raised_at: last.alarm.raised_at,
                         ..alarm.clone()
                     };
+                } else if end(alarm) > end(&last.alarm) {
+                    last.alarm.cleared_at = alarm.cleared_at;
                 }
                 last.nodes.insert(node.to_owned());
             }
@@ -121,6 +124,26 @@ mod tests {
                 is_named,
                 "{kind}"
             );
+        }
+    }
+
+    #[test]
+    fn a_cleared_alarm_has_the_text_of_the_node_that_raised_it_first() {
+        let alarm = |text: &str, raised_at, cleared_at| Alarm {
+            text: text.into(),
+            raised_at,
+            cleared_at,
+            ..Alarm::default()
+        };
+        for (cleared_at, expected) in [(None, "starting"), (Some(25), "crashed")] {
+            let mut records = Records::default();
+            let early = alarm("crashed", 10, Some(20));
+            records.own.alarms.update_from_owner(vec![early]);
+            let late = alarm("starting", 18, cleared_at);
+            let copy = records.copies.entry("2".into()).or_default();
+            copy.record.alarms.update_from_owner(vec![late]);
+            let found = merged(&records, "a").remove(0).alarm;
+            assert_eq!(found, alarm(expected, 10, cleared_at));
         }
     }
 

@@ -28,6 +28,10 @@ pub struct Alarm {
     /// Time of the last check that found the subject without room for messages, for kinds that also have milder states.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_at: Option<u64>,
+    /// Title and text with which the alarm was raised, once a later check has replaced them. A cleared alarm gets them
+    /// back, because its last checks describe the recovery, and not the cause.
+    #[serde(skip)]
+    pub first_description: Option<(String, String)>,
 }
 
 /// Active and cleared alarms of one node.
@@ -79,11 +83,17 @@ impl AlarmLog {
         for alarm in self.alarms.iter_mut().filter(|alarm| alarm.is_active()) {
             if let Some(problem) = found.iter().find(|it| it.has_same_problem(alarm)) {
                 let full_at = problem.full_at.or(alarm.full_at);
-                *alarm = confirm(problem.clone(), alarm.raised_at);
+                let confirmed = confirm(problem.clone(), alarm.raised_at);
+                let earlier = std::mem::replace(alarm, confirmed);
+                let description = (earlier.title, earlier.text);
+                alarm.first_description = earlier.first_description.or(Some(description));
                 alarm.full_at = full_at;
                 found.retain(|it| !it.has_same_problem(alarm));
             } else if alarm.updated_at != last_check {
                 (alarm.cleared_at, alarm.updated_at) = (Some(last_check), now);
+                if let Some(first) = alarm.first_description.take() {
+                    (alarm.title, alarm.text) = first;
+                }
             }
         }
         let found_before = std::mem::take(&mut self.unconfirmed);
@@ -196,6 +206,27 @@ mod tests {
         );
         let twice = after_checks(&["a", "a", "", "", "a", "a"]);
         assert_eq!(times(&twice), [(1, Some(3)), (5, None)]);
+    }
+
+    #[test]
+    fn an_active_alarm_has_its_latest_description_and_a_cleared_one_its_first() {
+        let mut log = AlarmLog::default();
+        let mut check = |now, found: Option<&str>| {
+            let problem = found.map(|text| Alarm {
+                title: text.to_uppercase(),
+                text: text.into(),
+                ..Alarm::default()
+            });
+            log.update_from_current_problems(now, Vec::from_iter(problem));
+            let alarms = log.alarms().iter();
+            String::from_iter(alarms.map(|alarm| format!("{}: {}", alarm.title, alarm.text)))
+        };
+        check(1, Some("crashed"));
+        check(2, Some("crashed"));
+        check(3, Some("down"));
+        assert_eq!(check(4, Some("starting")), "STARTING: starting");
+        check(5, None);
+        assert_eq!(check(6, None), "CRASHED: crashed");
     }
 
     #[test]
