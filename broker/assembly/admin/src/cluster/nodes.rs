@@ -158,3 +158,34 @@ pub async fn shed(call: &Call) -> Answer<Shed> {
     });
     Ok(Shed { clients: count })
 }
+
+#[cfg(test)]
+mod tests {
+    use hyper::StatusCode;
+    use serde_json::json;
+
+    use super::*;
+    use crate::peers::replies::NodeReply;
+
+    #[test]
+    fn a_node_that_replies_with_an_error_is_listed_and_missing() {
+        let own = NodeReply {
+            node: "a".into(),
+            status: StatusCode::OK,
+            value: json!({ "nodes": [{ "name": "a" }], "others": [{ "name": "b" }] }),
+        };
+        let other = NodeReply {
+            node: "b".into(),
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            value: json!({ "error": "busy" }),
+        };
+        let answers = NodeReplies {
+            replies: vec![own, other],
+            missing: Vec::new(),
+            limit: 1,
+        };
+        let whole = json!(merge_nodes(answers).ok());
+        assert_eq!(whole["nodes"][1]["name"], "b");
+        assert_eq!(whole["missing"], json!(["b"]));
+    }
+}

@@ -16,7 +16,7 @@ use crate::http::guard::Caller;
 use crate::http::reply::Answer;
 use crate::http::stream::{self, Sender, Stream};
 use crate::peers::events;
-use crate::peers::replies::NodeReply;
+use crate::peers::replies::NodeReplies;
 use crate::peers::request::NodeRequest;
 
 /// Maximum age of another node's statistics. Older ones are left out when the statistics of all nodes are summed.
@@ -96,11 +96,13 @@ impl Reader {
         if !self.is_single_node {
             let request = NodeRequest::on_behalf_of(&self.caller, SHOW);
             let (replies, missing) = request.send_to_all(&self.admin.cluster).await;
-            merge(
-                &mut own,
-                replies.iter().filter_map(NodeReply::parse),
+            let others = NodeReplies {
+                replies,
                 missing,
-            );
+                limit: 0,
+            };
+            let (parts, missing) = others.parts_or_missing::<Summary>();
+            merge(&mut own, parts.into_iter(), missing);
         }
         BrokerEvent::Overview(Box::new(own))
     }

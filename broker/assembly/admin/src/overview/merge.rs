@@ -6,17 +6,17 @@ use dunlin_api::overview::{Overview, Problem, Summary};
 use super::members::is_running;
 use crate::clients::busiest;
 use crate::http::reply::Answer;
-use crate::peers::replies::{NodeReplies, NodeReply};
+use crate::peers::replies::NodeReplies;
 
 /// Merges the replies of all nodes to `GET overview`.
 pub fn merge_overviews(answers: NodeReplies) -> Answer<Overview> {
-    let mut parts = answers
-        .replies
-        .iter()
-        .filter_map(NodeReply::parse::<Overview>);
-    let Some(mut whole) = parts.next() else {
+    let mut statuses = answers.replies.iter().map(|reply| reply.status);
+    if !statuses.any(|status| status.is_success()) {
         return Err(answers.first_success());
-    };
+    }
+    let (parts, missing) = answers.parts_or_missing::<Overview>();
+    let mut parts = parts.into_iter();
+    let mut whole = parts.next().unwrap_or_default();
     let all = &mut whole.figures;
     let summaries = parts.map(|Overview { summary, figures }| {
         merge_series(&mut all.r#in, figures.r#in, |one, other| one + other);
@@ -26,7 +26,7 @@ pub fn merge_overviews(answers: NodeReplies) -> Answer<Overview> {
         merge_series(&mut all.p99_ms, figures.p99_ms, max_delivery_time);
         summary
     });
-    merge(&mut whole.summary, summaries, answers.missing);
+    merge(&mut whole.summary, summaries, missing);
     Ok(whole)
 }
 
@@ -83,6 +83,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::peers::replies::NodeReply;
 
     #[test]
     fn problems_are_identified_by_kind_and_subject() {
@@ -104,7 +105,12 @@ mod tests {
                 "figures": { "from": 1, "in": rates, "out": rates, "clients": clients, "p99_ms": [null, rates[0]] },
             }),
         };
-        let replies = vec![node("a", [1, 2], &[10.0, 20.0]), node("b", [5, 5], &[1.5])];
+        let mut replies = vec![node("a", [1, 2], &[10.0, 20.0]), node("b", [5, 5], &[1.5])];
+        replies.push(NodeReply {
+            node: "d".into(),
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            value: json!({ "error": "busy" }),
+        });
         let answers = NodeReplies {
             replies,
             missing: vec!["c".into()],
@@ -121,6 +127,6 @@ mod tests {
         assert_eq!(whole["figures"]["in"], json!([10.0, 21.5]));
         assert_eq!(whole["figures"]["clients"], json!([6, 7]));
         assert_eq!(whole["figures"]["p99_ms"], json!([null, 10.0]));
-        assert_eq!(whole["missing"], json!(["c"]));
+        assert_eq!(whole["missing"], json!(["c", "d"]));
     }
 }

@@ -88,14 +88,11 @@ impl NodeReplies {
         Ok(self)
     }
 
-    /// Returns the bodies of the successful replies, and the sorted names of the nodes that didn't reply or whose reply
-    /// can't be read. Other nodes that reply with an error, such as starting ones, are left out of both.
+    /// Like [`parts_or_missing`](Self::parts_or_missing), but needs the body of this node.
     ///
     /// # Errors
     /// An error response, if this node's own reply, which is the first in the list, is an error.
-    pub fn bodies_and_missing_nodes<T: DeserializeOwned>(
-        mut self,
-    ) -> Answer<(Vec<T>, Vec<String>)> {
+    pub fn bodies_and_missing_nodes<T: DeserializeOwned>(self) -> Answer<(Vec<T>, Vec<String>)> {
         if self
             .replies
             .first()
@@ -104,7 +101,6 @@ impl NodeReplies {
             let what = "this node failed to handle the request";
             return Err(reply::error(ErrorCode::NoAnswer, what));
         }
-        self.replies.retain(|reply| reply.status.is_success());
         Ok(self.parts_or_missing())
     }
 
