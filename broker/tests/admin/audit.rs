@@ -92,7 +92,7 @@ fn changes_and_exports_survive_a_crash_and_contain_no_secrets() {
     daemon.crash();
     daemon.start_again();
     assert_eq!(
-        trail(&daemon, "ada", "caller=ada", "kind request status details"),
+        trail(&daemon, "ada", "caller=Ada", "kind request status details"),
         [
             "change POST users 200 create user bob",
             "change POST users 400 name: eve",

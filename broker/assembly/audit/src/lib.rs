@@ -215,13 +215,10 @@ impl AuditTrail {
             .await
     }
 
-    /// Returns a page of the stored entries. Writes continue meanwhile. A caller that is limited to `own_tenant` gets no
+    /// Returns a page of the stored entries. Writes continue meanwhile. A caller that is limited to a tenant gets no
     /// entries of a deleted tenant with the same name.
-    pub async fn search(
-        &self,
-        mut search: Search,
-        own_tenant: Option<String>,
-    ) -> io::Result<AuditPage> {
+    pub async fn search(&self, mut search: Search) -> io::Result<AuditPage> {
+        let own_tenant = search.own_tenant.clone();
         let turn = self.0.searching.clone().lock_owned().await;
         let snapshot = self.with_store(move |store| {
             let since = own_tenant.and_then(|tenant| store.deletions().visible_since(&tenant));

@@ -16,8 +16,12 @@ pub struct Search {
     pub before: Option<(u64, String)>,
     pub since: Option<u64>,
     pub until: Option<u64>,
+    /// Name of the caller, in lower case.
     pub caller: Option<String>,
+    /// Name of the caller's tenant, in lower case.
     pub tenant: Option<String>,
+    /// Tenant to which the reader is limited. Its case matters, because `acme` and `Acme` are two tenants.
+    pub own_tenant: Option<String>,
     pub kind: Option<String>,
     /// Text to look for, in lower case.
     pub text: Option<String>,
@@ -80,14 +84,19 @@ impl Search {
                 .before
                 .as_ref()
                 .is_none_or(|(at, id)| (entry.at, &entry.id) < (*at, id))
-            && (self.caller.is_none() || self.caller == entry.caller)
-            && (self.tenant.is_none() || self.tenant == entry.tenant)
+            && has_name(entry.caller.as_deref(), self.caller.as_deref())
+            && has_name(entry.tenant.as_deref(), self.tenant.as_deref())
+            && (self.own_tenant.is_none() || self.own_tenant == entry.tenant)
             && self.kind.as_ref().is_none_or(|kind| *kind == entry.kind)
             && self
                 .text
                 .as_deref()
                 .is_none_or(|text| contains(entry, text))
     }
+}
+
+fn has_name(field: Option<&str>, wanted: Option<&str>) -> bool {
+    wanted.is_none_or(|wanted| field.is_some_and(|name| name.to_lowercase() == wanted))
 }
 
 fn contains(entry: &AuditEntry, text: &str) -> bool {
@@ -108,6 +117,28 @@ mod tests {
     use super::super::entry::format_id;
     use super::super::store::Store;
     use super::*;
+
+    #[test]
+    fn filters_ignore_case_but_the_limit_to_a_tenant_does_not() {
+        let entry = AuditEntry {
+            caller: Some("Åsa".into()),
+            tenant: Some("Acme".into()),
+            ..AuditEntry::default()
+        };
+        let finds = |caller: &str, own_tenant: Option<&str>| {
+            let search = Search {
+                caller: Some(caller.into()),
+                tenant: Some("acme".into()),
+                own_tenant: own_tenant.map(Into::into),
+                ..Search::default()
+            };
+            search.matches(&entry)
+        };
+        assert!(finds("åsa", None));
+        assert!(!finds("ås", None));
+        assert!(finds("åsa", Some("Acme")));
+        assert!(!finds("åsa", Some("acme")));
+    }
 
     #[test]
     fn pages_equal_a_sorted_list_although_the_clock_jumps() {

@@ -26,8 +26,12 @@ const PARAMETERS: &[Parameter] = &[
     Parameter::text("before", "Value of `next` on the previous page").allow_empty(),
     Parameter::number("since", "Earliest time, in milliseconds since 1970"),
     Parameter::number("until", "Latest time, in milliseconds since 1970"),
-    Parameter::text("caller", "Only this token or person").allow_empty(),
-    Parameter::text("tenant", "Only callers that are limited to this tenant").allow_empty(),
+    Parameter::text("caller", "Only this token or person, ignoring case").allow_empty(),
+    Parameter::text(
+        "tenant",
+        "Only callers that are limited to this tenant, ignoring case",
+    )
+    .allow_empty(),
     Parameter::new(
         "kind",
         ParameterType::OneOf(&KINDS),

@@ -23,8 +23,7 @@ pub async fn list(call: &Call) -> Answer<AuditPage> {
         missing.push(admin.name.clone());
     }
     missing.sort();
-    let page = admin.audit.search(search, call.caller.tenant.clone());
-    let page = timeout(SEARCH_TIMEOUT, page).await;
+    let page = timeout(SEARCH_TIMEOUT, admin.audit.search(search)).await;
     let page = page
         .map_err(io::Error::from)
         .flatten()
@@ -33,7 +32,7 @@ pub async fn list(call: &Call) -> Answer<AuditPage> {
 }
 
 fn parse_search(call: &Call) -> Answer<Search> {
-    let text = |name: &str| call.text(name).map(str::to_owned);
+    let lower_case = |name: &str| call.text(name).map(str::to_lowercase);
     if let Some(own) = call.caller.tenant.as_deref()
         && call.text("tenant").is_some_and(|tenant| tenant != own)
     {
@@ -51,9 +50,10 @@ fn parse_search(call: &Call) -> Answer<Search> {
         before: before.transpose()?,
         since: call.number("since"),
         until: call.number("until"),
-        caller: text("caller"),
-        tenant: call.caller.tenant.clone().or(text("tenant")),
-        kind: text("kind"),
-        text: call.text("search").map(str::to_lowercase),
+        caller: lower_case("caller"),
+        tenant: lower_case("tenant"),
+        own_tenant: call.caller.tenant.clone(),
+        kind: call.text("kind").map(str::to_owned),
+        text: lower_case("search"),
     })
 }
