@@ -44,21 +44,22 @@ async function filter(page) {
   // Neither the sign-in form nor the lesser roles have added an entry.
   await page.open(url + "#audit?kind=refused");
   await showsRows(page, 1);
-  for (const [filters, rows] of [["since=2100-01-01T00:00", 0], ["search=pump-17", 1], ["until=2020-01-01T00:00", 0], ["", 50]]) {
+  for (const [filters, rows] of [["since=2100-01-01T00:00", 0], ["search=PUMP-17+", 1], ["until=2020-01-01T00:00", 0], ["", 50]]) {
     await page.open(`${url}#audit?${filters}`);
-    await showsRows(page, rows);
+    await (rows ? showsRows(page, rows) : page.shows("No entry matches the filters."));
   }
 }
 
 async function pageAndDownload(page) {
-  await page.enter("Caller", "operate");
+  await page.enter("Caller name", " Operate ");
   await page.until("only one caller", () => !document.querySelector(".audit").textContent.includes("Refused"));
-  assert.equal(await page.call(() => location.hash), "#audit?caller=operate");
-  await page.click("button", "Older");
+  assert.equal(await page.call(() => location.hash), "#audit?caller=Operate");
+  await page.click("button", "Next");
   await showsRows(page, BANS - 50);
+  await page.click("button", "Download …");
   const entries = (await page.download("Download", "audit.jsonl")).trimEnd().split("\n").map((line) => JSON.parse(line));
   assert.deepEqual(entries.map(({ caller }) => caller), Array(BANS).fill("operate"));
-  await page.click("button", "Newer");
+  await page.click("button", "Previous");
   await showsRows(page, 50);
 }
 

@@ -61,7 +61,7 @@ function startProxy(port) {
 /** Address of each page, and text that it shows when its data is loaded. */
 const PAGES = {
   overview: ["", /3 of 3 nodes running[^]*up for[^]*Retained[^]*to clients/],
-  alarms: ["alarms", "Active and past problems"],
+  alarms: ["alarms", /Active and past problems[^]*(No alarms|Reported by)/],
   clients: ["clients/historian", /historian[^]*water\/#/],
   topics: ["topics/" + encodeURIComponent("water/pump-1/flow"), /water\/pump-1\/flow[^]*Value/],
   messages: ["messages", /connected to ws:[^]*pump-\d/],

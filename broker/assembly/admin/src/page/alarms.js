@@ -1,10 +1,12 @@
 // @ts-check
 // Alarms page: active and past problems of all nodes, with their times.
 
-import { poll, query } from "./api.js";
+import { query } from "./api.js";
 import { banCauseButton } from "./ban-dialogs.js";
-import { fill, h } from "./dom.js";
-import { choice, chosen, heading, icon, search, withCode } from "./parts.js";
+import { h } from "./dom.js";
+import { searchField, table } from "./lists.js";
+import { view } from "./loading.js";
+import { choice, chosen, heading, icon, withCode } from "./parts.js";
 import { count, joinNames, link, moment, span } from "./words.js";
 
 /**
@@ -17,39 +19,27 @@ import { count, joinNames, link, moment, span } from "./words.js";
  * @property {string[]} nodes
  * @property {number} raised_at
  * @property {number | null} cleared_at
- * @typedef {{ alarms: Alarm[], total: number, missing: string[] }} Alarms
  */
 
 /** Maximum number of alarms that the API returns. */
 const LIMIT = 1000;
 
 /** @param {AbortSignal} signal */
-export async function alarms(signal) {
-  /** @type {Alarms} */
-  let data;
-  const rows = h("tbody"), note = h("p"), text = search("Search alarms", show);
-  const state = choice("Show", "state", ["All", "Active", "Cleared"], () => update());
-  const path = () => "alarms" + query({ limit: LIMIT, state: chosen(state) !== "All" && chosen(state).toLowerCase() });
-  const update = poll(signal, 3, path, (/** @type {Alarms} */ response) => {
-    data = response;
-    show();
-  });
+export function alarms(signal) {
+  const search = searchField("Search title, text, kind or node", () => list.draw());
+  const state = choice("Show", "state", ["All", "Active", "Cleared"], () => list.update());
+  const wantedState = () => chosen(state) !== "All" && chosen(state).toLowerCase();
+  const list = view(signal, { question: () => "alarms" + query({ limit: LIMIT, state: wantedState() }), seconds: 3, show });
 
-  function show() {
-    const wanted = /** @type {HTMLInputElement} */ (text).value;
-    const found = data.alarms.filter((alarm) =>
-      [alarm.title, alarm.text, alarm.kind, ...alarm.nodes].join(" ").toLowerCase().includes(wanted.toLowerCase()));
-    const none = wanted ? `No alarm matches "${wanted}".`
-      : chosen(state) === "All" ? "No alarms. A problem appears here once it has lasted a few seconds."
-        : `No ${chosen(state).toLowerCase()} alarms.`;
-    fill(rows, found.map(row), !found.length && h("tr", h("td.nothing", { colspan: 4 }, none)));
-    fill(note, data.total > data.alarms.length && `${count(data.alarms.length)} of ${count(data.total)} alarms loaded. `,
-      data.missing.length > 0 && `No current data from ${joinNames(data.missing)}.`);
+  /** @param {{ alarms: Alarm[], total: number }} answer */
+  function show({ alarms: loaded, total }) {
+    const found = loaded.filter(({ title, text, kind, nodes }) => search.matches(title, text, kind, ...nodes));
+    const none = search.text() ? `No alarm matches "${search.text()}".`
+      : wantedState() ? `No ${wantedState()} alarms.` : "No alarms. A problem appears here once it has lasted a few seconds.";
+    return [table(".alarms", ["Alarm", "State", "Raised", "Duration"], found.map(row), none),
+      total > loaded.length && h("p", `${count(loaded.length)} of ${count(total)} alarms loaded.`)];
   }
-  await update();
-  const head = h("tr", ["Alarm", "State", "Raised", "Duration"].map((name) => h("th", name)));
-  return { body: [heading("Alarms", "Active and past problems"), h("div.filters", text, state),
-    h("table.alarms", h("thead", head), rows), note] };
+  return { body: [heading("Alarms", "Active and past problems"), h("div.filters", search.node, state), list.node] };
 }
 
 /** @param {Alarm} alarm */

@@ -2,13 +2,15 @@
 // Audit page: changes, exports, refused requests and sign-ins of all nodes. Its address may contain the filters, as in
 // `#audit?caller=Ada&kind=refused`.
 
-import { get, query } from "./api.js";
+import { action } from "./actions.js";
+import { query } from "./api.js";
 import { caller } from "./caller.js";
-import { fill, h } from "./dom.js";
-import { field, select, textInput } from "./forms.js";
-import { facts, heading, icon, notify, saveFile } from "./parts.js";
+import { h } from "./dom.js";
+import { field, select } from "./forms.js";
+import { pagedView, searchField, table } from "./lists.js";
+import { facts, heading, icon, saveFile } from "./parts.js";
 import { signedIn } from "./signed-in.js";
-import { count, joinNames, moment, printableLines, shortened } from "./words.js";
+import { count, moment, printableLines, shortened } from "./words.js";
 
 /**
  * @typedef {{ id: string, at: number, node: string, kind: string, request: string, status: number, count: number }
@@ -22,116 +24,93 @@ const ROWS = 50, DOWNLOAD_ROWS = 1000;
 const MAX_DOWNLOAD = 100_000;
 /** Maximum number of characters of a request, and of the summary of a change, in the table. */
 const REQUEST_LENGTH = 80;
-/** Delay in milliseconds before a search starts after typing. */
-const SEARCH_DELAY = 300;
 const FILE = "audit.jsonl";
 /** @type {Record<string, string>} */
 const KINDS = { change: "Change", export: "Export", refused: "Refused", "sign-in": "Sign-in" };
 
 /** @param {AbortSignal} signal */
 export function audit(signal) {
-  const form = filterForm(), rows = h("tbody"), pager = h("footer.pager", h("p", "Loading."));
-  const head = h("tr", ["Time", "Caller", "Kind", "Request", "Status"].map((name) => h("th", name)), h("td"));
-  const table = h("table.audit", { hidden: true, "aria-label": "Audit trail" }, h("thead", head), rows);
-  const saveButton = h("button", { onclick: save, title: "Save all matching entries as JSON Lines" }, "Download");
-  /** Cursors of the pages up to the current one. */
-  let cursors = [""];
-  let typing = 0, lastRequest = 0;
-
-  const entered = () => /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
-  function filters() {
-    const { since, until, ...others } = entered();
-    return { ...others, since: Date.parse(since), until: Date.parse(until) };
-  }
-  /** The page doesn't poll, so that rows and open details stay in place. @param {string[]} wanted */
-  async function turnTo(wanted) {
-    const request = ++lastRequest;
-    const page = await get("audit" + query({ ...filters(), limit: ROWS, before: wanted.at(-1) }), signal);
-    if (request !== lastRequest) return;
-    cursors = wanted;
-    show(page);
-  }
-  /** @param {Page} page */
-  function show({ entries, next, missing }) {
-    const nothing = Object.values(entered()).some(Boolean) ? "No entry matches the filters." : "No entries yet.";
-    table.hidden = !entries.length;
-    rows.replaceChildren(...entries.flatMap(rowsOf));
-    fill(pager,
-      h("p", { role: "status" }, entries.length ? `Page ${cursors.length}, newest first.` : nothing,
-        missing.length > 0 && [" ", icon("warn"), notIncluded(missing)]),
-      h("button", { disabled: cursors.length < 2, onclick: () => turnTo(cursors.slice(0, -1)) }, "Newer"),
-      h("button", { disabled: !next, onclick: () => turnTo([...cursors, next ?? ""]) }, "Older"));
-  }
-  function save() {
-    saveButton.disabled = true;
-    return download(filters(), signal).finally(() => { saveButton.disabled = false; });
-  }
-  form.oninput = () => {
-    clearTimeout(typing);
-    typing = setTimeout(() => {
-      history.replaceState(null, "", ("#audit" + query(entered())).replace(/\?$/, ""));
-      turnTo([""]);
-    }, SEARCH_DELAY);
+  const time = () => /** @type {HTMLInputElement} */ (h("input", { type: "datetime-local", onchange }));
+  const inputs = {
+    search: searchField("Request, details, caller, address or node", onchange).node,
+    kind: Object.assign(select("kind", { "": "All kinds", ...KINDS }), { onchange }),
+    caller: searchField("Caller name", onchange, "caller").node,
+    ...(!caller.tenant && { tenant: searchField("Tenant name", onchange, "tenant").node }),
+    since: time(), until: time(),
   };
-  signal.addEventListener("abort", () => clearTimeout(typing));
+  /** IDs of the entries whose details are shown. */
+  const expanded = new Set();
+
+  const entered = () => Object.fromEntries(Object.entries(inputs).map(([name, input]) => [name, input.value.trim()]));
+  const filters = () => ({ ...entered(), since: Date.parse(inputs.since.value), until: Date.parse(inputs.until.value) });
+  // The page doesn't poll, so that rows stay in place.
+  const list = pagedView(signal, { path: () => "audit", parameters: filters, limit: ROWS, cursor: "before",
+    entries: (page) => page.entries, show });
+
+  /** @param {Page} page */
+  function show({ entries }) {
+    const rows = entries.flatMap((entry) => rowsOf(entry, expanded.has(entry.id), () => toggle(entry.id)));
+    return table(".audit", ["Time", "Caller", "Kind", "Request", "Status", ""], rows,
+      Object.values(entered()).some(Boolean) ? "No entry matches the filters." : "No entries yet.");
+  }
+  /** @param {string} id */
+  function toggle(id) {
+    if (!expanded.delete(id)) expanded.add(id);
+    list.draw();
+  }
+  function onchange() {
+    if (signal.aborted) return;
+    history.replaceState(null, "", ("#audit" + query(entered())).replace(/\?$/, ""));
+    list.update();
+  }
+  const form = h("search.fields.audit-filters", field("Search", inputs.search), field("Kind", inputs.kind), field("Caller", inputs.caller),
+    inputs.tenant && field("Tenant", inputs.tenant), field("From", inputs.since), field("Until", inputs.until));
+  const tools = [h("button", { onclick: list.update }, "Refresh"), download(filters)];
   return {
-    body: [heading("Audit", "Changes, exports, refusals and sign-ins", h("button", { onclick: () => turnTo([""]) }, "Refresh"), saveButton),
-      !caller.tenant && signedIn(signal), form, h("section", table, pager)],
+    body: [heading("Audit", "Changes, exports, refusals and sign-ins, newest first", ...tools),
+      !caller.tenant && signedIn(signal), form, list.node],
     select() {
       const given = new URLSearchParams(location.hash.split("?")[1]);
-      for (const input of form.elements) input.value = given.get(input.name) ?? "";
-      return turnTo([""]);
+      for (const [name, input] of Object.entries(inputs)) input.value = given.get(name) ?? "";
+      list.update();
     },
   };
 }
 
-function filterForm() {
-  const input = (/** @type {string} */ name, type = "text") => textInput(name, { type, required: false });
-  return h("form.fields.audit-filters", { "aria-label": "Filters" },
-    field("Search", input("search", "search")), field("Kind", select("kind", { "": "All kinds", ...KINDS })),
-    field("Caller", input("caller")), !caller.tenant && field("Tenant", input("tenant")),
-    field("From", input("since", "datetime-local")), field("Until", input("until", "datetime-local")));
-}
-
-/** Returns the row of an entry, and the hidden row with its details. @param {Entry} entry */
-function rowsOf({ at, node, kind, caller: name, role, tenant, address, request, status, details, count: times }) {
+/** Returns the row of an entry, and one with its details. @param {Entry} entry @param {boolean} isOpen @param {() => void} onclick */
+function rowsOf({ id, at, node, kind, caller: name, role, tenant, address, request, status, details, count: times }, isOpen, onclick) {
   const time = new Date(at).toISOString();
-  const more = h("tr.more", { hidden: true }, h("td", { colspan: 6 },
+  const more = isOpen && h("tr.more", h("td", { colspan: 6 },
     facts([["Time (UTC)", time.replace("T", " ").slice(0, -1)], ["Role", role], ["Address", address], ["Node", node]]),
     h("pre", request, details && new Text("\n" + printableLines(details)))));
-  const button = h("button.raw", { "aria-expanded": "false", "data-row": "", onclick: toggle }, "Details");
-  function toggle() {
-    more.hidden = !more.hidden;
-    button.ariaExpanded = String(!more.hidden);
-  }
-  return [h("tr", h("td", h("time", { datetime: time }, moment(at))),
+  return [h("tr", { "data-id": id }, h("td", h("time", { datetime: time }, moment(at))),
     h("td.who", shortened(name ?? "–"), tenant && !caller.tenant && h("small", " tenant " + tenant)),
     h("td.kind", KINDS[kind] ?? kind),
     h("td.request", h("code", shortened(request, REQUEST_LENGTH)),
       kind === "change" && details && h("small", " ", shortened(details.split("\n")[0], REQUEST_LENGTH))),
-    h("td", status >= 400 && icon("bad"), status, times > 1 && h("small", ` × ${count(times)}`)), h("td.action", button)), more];
+    h("td", status >= 400 && icon("bad"), status, times > 1 && h("small", ` × ${count(times)}`)),
+    h("td.number", h("button.raw", { "aria-expanded": String(isOpen), "data-row": "", onclick }, "Details"))), more];
 }
 
-/**
- * Saves the entries that match the filters, newest first.
- * @param {Record<string, string | number>} filters @param {AbortSignal} signal
- */
-async function download(filters, signal) {
+/** @param {() => Record<string, unknown>} filters */
+const download = (filters) => action({
+  operation: "list_audit_entries", label: "Download",
+  ask: () => ({ effects: ["Saves the entries that match the filters as JSON Lines."], send: ({ call }) => save(call, filters()) }),
+  done: ({ isEmpty }) => (isEmpty ? "No entries to download." : `Saved as ${FILE}.`),
+});
+
+/** @param {import("./actions.js").Step["call"]} call @param {Record<string, unknown>} filters */
+async function save(call, filters) {
   const lines = [], missing = new Set();
-  /** @type {string | null} */
   let before = null;
   do {
     /** @type {Page} */
-    const page = await get("audit" + query({ ...filters, limit: DOWNLOAD_ROWS, before }), signal);
+    const page = await call({ parameters: { ...filters, limit: DOWNLOAD_ROWS, before } });
     lines.push(...page.entries.map((entry) => JSON.stringify(entry) + "\n"));
     for (const node of page.missing) missing.add(node);
     before = page.next;
   } while (before && lines.length < MAX_DOWNLOAD);
   if (lines.length) saveFile(new Blob(lines), FILE);
-  notify([lines.length ? `Saved as ${FILE}.` : "No entries to download.",
-    before && `It has only the newest ${count(lines.length)} entries. Set Until to get older ones.`,
-    missing.size > 0 && notIncluded([...missing])].filter(Boolean).join(" "));
+  const warnings = before ? [`It has only the newest ${count(lines.length)} entries. Set Until to get older ones.`] : [];
+  return { isEmpty: !lines.length, warnings, missing: [...missing] };
 }
-
-/** @param {string[]} nodes */
-const notIncluded = (nodes) => `Not included: ${joinNames(nodes)} (no response).`;

@@ -2,7 +2,8 @@
 // Section of the overview with the clients that publish the most.
 
 import { sortByRate } from "./clients.js";
-import { fill, h } from "./dom.js";
+import { h } from "./dom.js";
+import { table } from "./lists.js";
 import { bar } from "./parts.js";
 import { byteRate, clientLink, messageRate } from "./rates.js";
 
@@ -14,22 +15,14 @@ import { byteRate, clientLink, messageRate } from "./rates.js";
  * @property {number} received_bytes_per_second
  */
 
-/** Creates the section. It is hidden while no client publishes. */
-export function busiest() {
-  const rows = h("tbody");
-  const head = h("tr", h("th", "Client"), h("th.wide", "Node"), h("th.number", { colspan: 2 }, "Messages"),
-    h("th.number", "Bytes"));
-  const node = h("section.busiest", { "aria-label": "Busiest clients" },
-    h("header", h("h2", "Busiest clients"), h("a", { href: "#clients", onclick: sortByRate }, "All clients by rate")),
-    h("table.clients", h("thead", head), rows));
-
-  /** @param {BusyClient[]} clients Clients in descending order of their message rate. */
-  function show(clients = []) {
-    node.toggleAttribute("hidden", !clients.length);
-    fill(rows, clients.map((client) => row(client, clients[0].received_per_second)));
-  }
-  return { node, show };
-}
+/**
+ * Returns the section, or nothing while no client publishes.
+ * @param {BusyClient[]} clients Clients in descending order of their message rate.
+ */
+export const busiest = (clients = []) => clients.length > 0 && h("section.busiest", { "aria-label": "Busiest clients" },
+  h("header", h("h2", "Busiest clients"), h("a", { href: "#clients", onclick: sortByRate }, "All clients by rate")),
+  table(".clients", ["Client", "Node.wide", "", "Messages.number", "Bytes.number"],
+    clients.map((client) => row(client, clients[0].received_per_second)), ""));
 
 /**
  * @param {BusyClient} client

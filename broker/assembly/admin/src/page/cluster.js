@@ -1,38 +1,39 @@
 // Cluster page: nodes with their state, and actions to add or drain nodes.
 
-import { poll, get, post } from "./api.js";
-import { fill, h } from "./dom.js";
+import { action } from "./actions.js";
+import { get } from "./api.js";
+import { h } from "./dom.js";
 import { live } from "./live.js";
+import { view } from "./loading.js";
 import { map } from "./map.js";
-import { confirmAction, bar, commands, facts, heading, icon, notify, showDialog } from "./parts.js";
+import { bar, commands, facts, heading, icon } from "./parts.js";
 import { bytes, count, isRunning, joinNames, outageStart, some, span, word } from "./words.js";
 
-/**
- * Maximum number of cluster changes that a node may have left to apply. With more, it counts as lagging. Smaller
- * differences arise because nodes report at different times.
- */
-const MAX_LAG = 1000;
+/** Returns whether the broker reports a problem of this kind, about one node or any. */
+const hasProblem = (wanted, name) => live.overview.attention.some(({ kind, subject }) => kind === wanted && (!name || subject === name));
 
-export async function cluster(signal) {
-  const top = h("section"), cards = h("section.nodes"), config = await get("config", signal);
-  let outages = [];
-  await poll(signal, 2, () => "history", (history) => { outages = history.outages; })();
-  const update = poll(signal, 2, () => "nodes", (answer) => {
-    top.className = answer.cluster ? "together" : "alone";
-    fill(top, answer.cluster ? clusterSummary(answer) : singleBroker(answer.nodes[0], config));
+export function cluster(signal) {
+  let config;
+  async function fetch(question, ended) {
+    const answer = await get(question, ended);
+    if (!answer.cluster) config ??= await get("config", ended);
+    const outages = answer.nodes.every(isRunning) ? [] : (await get("history", ended)).outages;
+    return { ...answer, outages };
+  }
+  function show(answer) {
     const instancesLast = answer.nodes.toSorted((one, other) => !!one.failover_instance - !!other.failover_instance);
-    fill(cards, instancesLast.map((node) => card(node, answer, outages, update)));
-  });
-  await update();
-  return { body: [top, cards] };
+    return [answer.cluster ? clusterSummary(answer) : singleBroker(answer.nodes[0], config),
+      h("section.nodes", instancesLast.map((node) => card(node, answer)))];
+  }
+  return { body: [heading("Cluster", "Nodes and their load"), view(signal, { question: () => "nodes", seconds: 2, fetch, show }).node] };
 }
 
 function clusterSummary(answer) {
   const { cluster } = answer, nodes = answer.nodes.filter((node) => !node.failover_instance);
-  return [h("div", heading("Cluster", summary(nodes, cluster)), facts([
+  return h("section.together", h("div", h("h2", summary(nodes, cluster)), facts([
     ["Leader", cluster.leader ?? "none"], ["Term", count(cluster.term)],
     ["Voters", count(cluster.voters)],
-  ]), h("button", { onclick: addNode }, "Add a node …")), nodes.length > 1 && map(nodes)];
+  ]), addNode()), nodes.length > 1 && map(nodes));
 }
 
 function summary(nodes, cluster) {
@@ -42,8 +43,8 @@ function summary(nodes, cluster) {
   if (!cluster.leader) return `${running} No leader: an election is pending, or a majority of the voters is unreachable.`;
   if (lost.length) return `${running} ${joinNames(lost.map(({ name, status }) => `${name} is ${status}`))}.`;
   if (nodes.length === 1) return "One node. Three nodes tolerate one failure.";
-  const differences = live.overview.attention.filter(({ kind }) => kind === "cluster_files");
-  if (differences.length) return [running, " ", icon("warn"), h("a", { href: "#overview" }, "Their settings or files differ"), "."];
+  if (hasProblem("node_lagging")) return running;
+  if (hasProblem("cluster_files")) return [running, " ", icon("warn"), h("a", { href: "#overview" }, "Their settings or files differ.")];
   const all = nodes.length === 2 ? "Both" : "All " + word(nodes.length).toLowerCase();
   const then = tolerated ? `The cluster tolerates ${some(tolerated, "failure")}.` : "Three nodes tolerate one failure.";
   return `${all} nodes are in sync. ${then}`;
@@ -53,30 +54,28 @@ function summary(nodes, cluster) {
  * Shows how to turn a single broker into a cluster. `options` select this broker's data directory, and `start` is the
  * command that starts it.
  */
-const singleBroker = ({ name }, { options, start }) => [
-  heading("Cluster", `${name} is not in a cluster.`),
+const singleBroker = ({ name }, { options, start }) => h("section.alone",
+  h("h2", `${name} is not in a cluster.`),
   h("p", "A cluster of three nodes tolerates one failure. To make this broker its first node, stop the broker and ",
     "initialize the cluster in its data directory. Existing data is kept:"),
   commands("dunlin cluster init " + options, start),
   h("p", "The first command prints a join token. Use it on another machine to add a node:"),
-  commands(`DUNLIN__CLUSTER__TOKEN="$TOKEN" dunlin serve --join ${name}:7883`),
-];
+  commands(`DUNLIN__CLUSTER__TOKEN="$TOKEN" dunlin serve --join ${name}:7883`));
 
-/** Creates a join token and shows the command that adds a node. */
-async function addNode() {
-  const [{ token }, { nodes }] = await Promise.all([post("cluster/token"), get("cluster")]);
-  const [address] = nodes.find((node) => node.this).addresses;
-  showDialog("Add a node", h("p", "Run this command on another machine with an empty data directory. ",
-    "The token is valid for one node and one day."),
-    commands(`DUNLIN__CLUSTER__TOKEN=${token} dunlin serve --join ${address}`));
-}
+const addNode = () => action({
+  operation: "create_join_token", label: "Add a node",
+  async ask() {
+    const [address] = (await get("cluster")).nodes.find((node) => node.this).addresses;
+    return { effects: ["Creates a token that is valid for one node and one day."], verb: "Create token",
+      send: async ({ call }) => ({ ...await call(), address }) };
+  },
+  done: ({ token, address }) => [h("p", "Run this command on another machine with an empty data directory:"),
+    commands(`DUNLIN__CLUSTER__TOKEN=${token} dunlin serve --join ${address}`)],
+});
 
-/**
- * Shows the state of a node with its actions. The second argument is the response to `GET nodes`. `changed` is called
- * after the user has drained or resumed the node.
- */
-function card(node, { nodes, cluster }, outages, changed) {
-  const index = cluster?.index, failed = nameOf(node.failed_node_id, nodes), parent = nameOf(node.parent_id, nodes);
+/** Shows the state of a node with its actions. */
+function card(node, { nodes, cluster, outages }) {
+  const failed = nameOf(node.failed_node_id, nodes), parent = nameOf(node.parent_id, nodes);
   const since = isRunning(node) ? "" : outageStart(outages, node.name);
   const reason = isRunning(node) && node.unready_reason ? ` (${node.unready_reason})` : "";
   const about = [node.status + since + reason, node.state === "short" && !reason && "low on disk space or memory",
@@ -91,19 +90,17 @@ function card(node, { nodes, cluster }, outages, changed) {
     return h("article", head, h("p", describeSessions(node, nodes), ` If ${node.name} is lost permanently, remove it:`),
       commands("dunlin cluster remove " + node.name));
   }
-  const behind = index - node.applied, waiting = node.waiting_for.filter(({ messages }) => messages > 0);
-  const [verb, act] = node.state === "draining" ? ["Resume", resume] : ["Drain …", drain];
+  const waiting = node.waiting_for.filter(({ messages }) => messages > 0);
   return h("article", head, facts([
     ["CPU", [Math.round(node.cpu_percent) + " %", bar(node.cpu_percent / 100)]],
     ["Memory", [bytes(node.memory_bytes), bar(node.memory_bytes / node.memory_limit_bytes)]],
     ["Clients", count(node.clients)], ["Sessions", count(node.sessions)],
-    ["Metadata", index && (behind > MAX_LAG ? [icon("warn"), count(behind) + " changes behind"]
-      : [icon("pass"), "Up to date"])],
+    ["Metadata", cluster && (hasProblem("node_lagging", node.name) ? [icon("warn"), "Lagging"] : [icon("pass"), "Up to date"])],
     ["Uptime", span(node.uptime_seconds)],
     ["Replica", node.role === "alone" ? null : node.copy ? "on " + node.copy : [icon("warn"), "none yet"]],
   ]), waiting.map((queue) => h("p", icon("warn"),
     `${some(queue.messages, "message")} queued for ${queue.node}.`)),
-  node.role !== "alone" && h("button", { "data-row": "", onclick: () => act(node, changed) }, verb));
+  node.role !== "alone" && (node.state === "draining" ? resume(node) : drain(node)));
 }
 
 /** @type {(id: string | undefined, nodes: {id: string, name: string}[]) => string | undefined} */
@@ -117,20 +114,17 @@ function describeSessions({ id }, nodes) {
     : "Other nodes queue messages for its persistent sessions until it returns or a replica takes over.";
 }
 
-const drain = ({ name, clients, role }, changed) => confirmAction(`Drain ${name}?`, [
-  `The node gradually disconnects its ${some(clients, "client")}, which can then connect to other nodes.`,
-  "Clients that know only the address of this node stay offline until you resume it.",
-  "Sessions stay on this node. The other nodes relay their traffic while it runs.",
-  role === "leader" && "Another node becomes leader first.",
-  "The node accepts no clients until you resume it or it restarts.",
-], "Drain", async () => {
-  await post(`nodes/${encodeURIComponent(name)}/drain`);
-  notify(`${name} is draining.`);
-  await changed();
+const drain = ({ name, clients, role }) => action({
+  operation: "drain_node", label: "Drain", target: name, parameters: { node: name }, done: () => `${name} is draining.`,
+  ask: () => ({ effects: [
+    `The node gradually disconnects its ${some(clients, "client")}, which can then connect to other nodes.`,
+    "Clients that know only the address of this node stay offline until you resume it.",
+    "Sessions stay on this node. The other nodes relay their traffic while it runs.",
+    role === "leader" && "Another node becomes leader first.",
+    "The node accepts no clients until you resume it or it restarts.",
+  ] }),
 });
 
-async function resume({ name }, changed) {
-  await post(`nodes/${encodeURIComponent(name)}/resume`);
-  notify(`${name} accepts clients again.`);
-  await changed();
-}
+const resume = ({ name }) => action({
+  operation: "resume_node", label: "Resume", target: name, parameters: { node: name }, done: () => `${name} accepts clients again.`,
+});

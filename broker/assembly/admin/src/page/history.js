@@ -1,17 +1,17 @@
 // @ts-check
 // Section of the overview with charts of the last 5 minutes to 24 hours, in which outages of nodes are marked.
 
-import { poll } from "./api.js";
 import { chart } from "./chart.js";
-import { fill, h } from "./dom.js";
+import { h } from "./dom.js";
+import { view } from "./loading.js";
 import { choice, chosen, icon } from "./parts.js";
-import { joinNames, moment } from "./words.js";
+import { moment } from "./words.js";
 
 /**
  * @typedef {{ node: string, from_at: number, until_at: number | null }} Outage
  * @typedef {"in" | "out" | "clients" | "p50_ms" | "p99_ms"} Statistic
  * @typedef {Record<Statistic, (number | null)[]> &
- *   { from_at: number, step_seconds: number, outages: Outage[], missing: string[] }} History
+ *   { from_at: number, step_seconds: number, outages: Outage[] }} History
  */
 
 /** @type {Record<string, string>} Names of the time ranges in the API, by their label. */
@@ -25,7 +25,7 @@ const MAX_DELAY = 13_421_772.8;
 let selected = "5 min";
 
 /**
- * Creates the section. `update` loads its data, and keeps it up to date until `signal` is aborted.
+ * Creates the section, and keeps it up to date until `signal` is aborted.
  * @param {AbortSignal} signal
  * @param {(outages: Outage[]) => void} onOutages Called after each update.
  */
@@ -43,24 +43,24 @@ export function historyCharts(signal, onOutages) {
     { ...options, format: delay });
   const charts = [chart("Messages per second", [line("to clients", "out"), line("from clients", "in")], options),
     chart("Clients", [line("connected", "clients")], options), latency];
-  const notes = h("ul.outages");
+  const figures = h("div.charts", charts.map((one) => one.node));
   const range = choice("Time range", "range", Object.keys(RANGES), () => {
     selected = chosen(range);
-    update();
+    past.update();
   });
   range.querySelector(`[value="${selected}"]`)?.setAttribute("checked", "");
 
-  const update = poll(signal, 2, () => "history?range=" + RANGES[selected], (/** @type {History} */ response) => {
+  /** @param {History} response */
+  function show(response) {
     data = response;
     for (const one of charts) one.draw();
     // The latency chart is hidden as long as no message has been delivered.
     latency.node.toggleAttribute("hidden", data.p99_ms.every((value) => value === null));
-    fill(notes, describe(data));
     onOutages(data.outages);
-  });
-  const node = h("section.history", h("header", h("h2", "History"), range), notes,
-    h("div.charts", charts.map((one) => one.node)));
-  return { node, update };
+    return [describe(data.outages), figures];
+  }
+  const past = view(signal, { question: () => "history?range=" + RANGES[selected], seconds: 2, show });
+  return h("section.history", h("header", h("h2", "History"), range), past.node);
 }
 
 /**
@@ -75,17 +75,10 @@ export function delay(milliseconds) {
     : +(milliseconds / 1000).toFixed(1) + "\u00a0s";
 }
 
-/**
- * Explains the marks in the charts, and names nodes whose values are missing for another reason.
- * @param {History} history
- */
-function describe({ outages, missing }) {
-  const silent = missing.filter((name) => !outages.some(({ node, until_at: until }) => node === name && !until));
+/** Explains the marks in the charts. @param {Outage[]} outages */
+function describe(outages) {
   const earlier = outages.length - MAX_LISTED;
-  return [
-    earlier > 0 && h("li", h("a", { href: "#alarms" }, `${earlier} earlier`)),
+  return h("ul.outages", earlier > 0 && h("li", h("a", { href: "#alarms" }, `${earlier} earlier`)),
     outages.slice(-MAX_LISTED).map(({ node, from_at: from, until_at: until }) => h("li", icon("bad"),
-      `Outage of ${node} ` + (until ? `from ${moment(from)} to ${moment(until)}` : `since ${moment(from)}`))),
-    silent.length > 0 && h("li", icon("warn"), `No current data from ${joinNames(silent)}`),
-  ];
+      `Outage of ${node} ` + (until ? `from ${moment(from)} to ${moment(until)}` : `since ${moment(from)}`))));
 }

@@ -5,6 +5,7 @@ import { busiest } from "./busiest.js";
 import { fill, h } from "./dom.js";
 import { historyCharts } from "./history.js";
 import { live } from "./live.js";
+import { notesOn } from "./loading.js";
 import { commands, facts, icon, withCode } from "./parts.js";
 import { bytes, clock, count, isRunning, link, outageStart, some, span, withoutMiddle } from "./words.js";
 
@@ -13,12 +14,12 @@ const TITLE_LENGTH = 100, TEXT_LENGTH = 800;
 /** Number of problems that are listed at first. */
 const FIRST_PROBLEMS = 3;
 
-export async function overview(signal) {
-  const top = h("header.summary"), problems = h("section.problems"), totals = h("section.totals");
+export function overview(signal) {
+  const top = h("header.summary"), problems = h("section.problems"), columns = h("div.columns");
   /** IDs of the problems whose details are shown. */
   const expanded = new Set();
   let outages = [], showsAll = false;
-  const busy = busiest(), charts = historyCharts(signal, (latest) => {
+  const charts = historyCharts(signal, (latest) => {
     outages = latest;
     show();
   });
@@ -26,16 +27,16 @@ export async function overview(signal) {
   function show() {
     const now = live.overview;
     const about = h("small", `Version ${now.version}, up for ${span(now.uptime_seconds)}`);
-    fill(top, h("div", headline(now), about), members(now));
+    fill(top, h("div", headline(now), about, notesOn(now)), members(now));
     problems.hidden = !now.attention.length;
     const listed = showsAll ? now.attention : now.attention.slice(0, FIRST_PROBLEMS);
     fill(problems, h("ul.attention", { "aria-label": "Problems" }, listed.map(problem)), now.attention.length > FIRST_PROBLEMS
       && h("button.raw", { onclick: toggleAll }, showsAll ? "Show fewer" : `Show all ${some(now.attention.length, "problem")}`));
-    busy.show(now.busiest_clients);
-    fill(totals, h("header", h("h2", "Totals"), h("a", { href: "#refused" }, "Refused and dropped")), facts([
+    const totals = h("section.totals", h("header", h("h2", "Totals"), h("a", { href: "#refused" }, "Refused and dropped")), facts([
       ["Sessions", count(now.sessions)], ["Subscriptions", count(now.subscriptions)],
       ["Retained", count(now.retained - (now.retained_system ?? 0))], ["Queued", count(now.queued_messages)],
       ["Dropped today", h("a", { href: "#refused" }, count(now.dropped_today))], ["Memory", bytes(now.memory_bytes)]]));
+    fill(columns, busiest(now.busiest_clients), totals);
   }
   function toggleAll() {
     showsAll = !showsAll;
@@ -53,19 +54,19 @@ export async function overview(signal) {
         h("button.raw", { onclick, "aria-expanded": String(isOpen) }, "Details")),
       isOpen && h("p", withCode(withoutMiddle(text, TEXT_LENGTH))));
   }
-  await charts.update();
   show();
-  return { state: show, overview: show, body: [top, problems, h("div.columns", busy.node, totals), charts.node] };
+  return { state: show, overview: show, body: [top, problems, columns, charts] };
 }
 
-function headline({ attention, sessions, members = [] }) {
+function headline({ attention, sessions, missing, members = [] }) {
   if (live.state === "lost") return [h("h1", "Broker unreachable"), h("p", `Data from ${clock(live.lastContact)}`)];
   const running = members.filter(isRunning).length;
   const title = h("h1", members.length > 1 ? `${running} of ${members.length} nodes running` : "Running");
-  if (!attention.length && !sessions) {
+  const isQuiet = !attention.length && !missing.length;
+  if (isQuiet && !sessions) {
     return [title, h("p", "No clients yet. Connect one with:"), commands("dunlin sub -t '#' -v")];
   }
-  return [title, h("p", attention.length ? some(attention.length, "problem") : "No problems", " · ",
+  return [title, h("p", isQuiet && "No problems · ", attention.length > 0 && some(attention.length, "problem") + " · ",
     h("a", { href: "#alarms" }, "Alarm history"))];
 }
 
