@@ -92,10 +92,9 @@ async function useKeyboard(page) {
   await page.press("j");
   await page.press("Enter");
   await page.shows("Subscriptions");
-  await page.tabTo("Disconnect");
-  await page.press("Enter");
-  await page.tabTo("Disconnect");
-  await page.press("Enter");
+  await page.activate("Disconnect historian");
+  await page.shows("Disconnect historian?");
+  await page.activate("Disconnect");
   await page.shows("historian was disconnected");
   await page.press("Escape");
   await page.until("a closed panel", () => document.querySelector(".panel").hidden);

@@ -9,7 +9,7 @@ const [url] = process.argv.slice(2);
 const PAGES = {
   overview: "dunlin sub",
   alarms: "No alarms",
-  clients: "No client has connected yet",
+  clients: "No clients.",
   topics: "dunlin pub",
   messages: "Subscribe to a topic filter",
   queues: "dunlin queues add",

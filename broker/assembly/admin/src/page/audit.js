@@ -3,7 +3,7 @@
 // `#audit?caller=Ada&kind=refused`.
 
 import { action } from "./actions.js";
-import { query } from "./api.js";
+import { get, query } from "./api.js";
 import { caller } from "./caller.js";
 import { h } from "./dom.js";
 import { field, select } from "./forms.js";
@@ -43,9 +43,9 @@ export function audit(signal) {
 
   const entered = () => Object.fromEntries(Object.entries(inputs).map(([name, input]) => [name, input.value.trim()]));
   const filters = () => ({ ...entered(), since: Date.parse(inputs.since.value), until: Date.parse(inputs.until.value) });
-  // The page doesn't poll, so that rows stay in place.
-  const list = pagedView(signal, { path: () => "audit", parameters: filters, limit: ROWS, cursor: "before",
-    entries: (page) => page.entries, show });
+  // The page doesn't poll, so that rows stay in place. The API calls its cursor `before`.
+  const list = pagedView(signal, { path: () => "audit", parameters: filters, limit: ROWS, entries: (page) => page.entries, show,
+    fetch: (question, ended) => get(question.replace("&after=", "&before="), ended) });
 
   /** @param {Page} page */
   function show({ entries }) {

@@ -81,9 +81,8 @@ function card(node, { nodes, cluster, outages }) {
   const about = [node.status + since + reason, node.state === "short" && !reason && "low on disk space or memory",
     !node.failover_instance && node.role !== "alone" && node.role, node.zone && "zone " + node.zone,
     node.version && "version " + node.version].filter(Boolean).join(", ");
-  const wrong = node.error && h("p", icon("bad"), node.error);
   const head = [{ "data-id": node.name }, h("h2", failed ? [`Replica of ${failed} `, h("span", "on " + parent)] : node.name),
-    h("p", about), wrong,
+    h("p", about), node.error && h("p", icon("bad"), node.error),
     failed && h("p", `${parent} runs this failover instance to serve the persistent sessions of ${failed} until it returns.`)];
   if (node.state === "away") {
     if (node.failover_instance) return h("article", head);
