@@ -104,5 +104,5 @@ fn a_node_of_the_earlier_release_answers_for_the_tenant_or_is_missing() {
     old.crash();
     expect_lists(r#""missing":[""#);
     let (status, text) = request(&new, "GET", "clients/$tenant/acme/pump");
-    assert!(status == 404 && text.contains("missing"), "{text}");
+    assert!(status == 502 && text.contains("missing"), "{text}");
 }

@@ -121,12 +121,7 @@ impl QuicTransport {
             connections.get(usize::from(number)).cloned()
         });
         Box::pin(async move {
-            let not_connected = || {
-                io::Error::new(
-                    io::ErrorKind::NotConnected,
-                    format!("not connected to node {to}"),
-                )
-            };
+            let not_connected = || io::Error::new(io::ErrorKind::NotConnected, "not connected");
             link::streams::open(&connection.ok_or_else(not_connected)?, number).await
         })
     }

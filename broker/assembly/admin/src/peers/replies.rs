@@ -128,6 +128,7 @@ impl NodeReplies {
     }
 
     /// Returns the first successful reply. If no node was successful, returns an error, preferably other than 404.
+    /// The status is only 404 if all nodes have replied, because a missing node may have the object.
     pub fn first_success(self) -> Reply {
         let is_success = |reply: &&NodeReply| reply.status.is_success();
         let is_found = |reply: &&NodeReply| reply.status != StatusCode::NOT_FOUND;
@@ -144,7 +145,7 @@ impl NodeReplies {
                     "not found on the nodes that responded; missing: {}",
                     self.missing.join(", ")
                 );
-                reply::not_found(&what)
+                reply::error(ErrorCode::NoAnswer, &what)
             }
         }
     }
@@ -202,6 +203,25 @@ mod tests {
             Ok((1, vec!["old".to_owned()]))
         );
         assert_eq!(merged(refused, refused), Err(refused));
+    }
+
+    #[test]
+    fn an_object_is_only_absent_if_all_nodes_say_so() {
+        let status = |missing: Vec<String>| {
+            let own = NodeReply {
+                node: "own".into(),
+                status: StatusCode::NOT_FOUND,
+                value: json!({ "error": "?" }),
+            };
+            let replies = NodeReplies {
+                replies: vec![own],
+                missing,
+                limit: 1,
+            };
+            replies.first_success().status()
+        };
+        assert_eq!(status(Vec::new()), StatusCode::NOT_FOUND);
+        assert_eq!(status(vec!["down".into()]), StatusCode::BAD_GATEWAY);
     }
 
     #[tokio::test]
