@@ -74,6 +74,28 @@ fn all_reasons_are_listed_with_their_latest_time() {
 }
 
 #[test]
+fn denied_deliveries_are_counted_with_their_own_topic() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let acl = "topic readwrite water/#\ntopic write oil/#\ntopic write gas/#\n";
+    std::fs::write(directory.path().join("acl"), acl).expect("a file");
+    let daemon = Daemon::prepared(directory, &format!("access.acl_file = \"acl\"\n{LISTENER}"));
+    let mut reader = daemon.client("reader");
+    reader.subscribe("#", Qos::AtLeastOnce);
+    let mut pump = daemon.client("pump");
+    for topic in ["oil/1", "gas/1", "gas/1", "water/1"] {
+        pump.publish(topic, b"x", Qos::AtLeastOnce);
+    }
+    reader.expect_message("water/1", b"x");
+    let found = get(&daemon, "drops?reason=delivery+denied");
+    let drops = found["drops"].as_array().expect("a list");
+    assert_eq!(drops.len(), 2, "{found}");
+    for (topic, count) in [("oil/1", 1), ("gas/1", 2)] {
+        let is_listed = |entry: &Value| entry["topic"] == topic && entry["count"] == count;
+        assert!(drops.iter().any(is_listed), "{found}");
+    }
+}
+
+#[test]
 fn a_trace_shows_refusals_that_mqtt_3_hides() {
     let daemon = daemon();
     let mut pump = daemon.client_with(&Connect {

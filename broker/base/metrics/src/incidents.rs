@@ -36,6 +36,8 @@ pub struct IncidentLog {
 
 const INCIDENT_TABLE_BUCKETS: usize = 128;
 const SLOTS_PER_BUCKET: usize = 8;
+/// Number of used slots in a bucket from which [`IncidentLog::record_by_topic`] tracks no further topics separately.
+const MAX_SEPARATE_TOPICS: usize = SLOTS_PER_BUCKET / 2;
 /// Number of repetitions of a tracked incident that are added to the history immediately, between two calls of
 /// [`IncidentLog::recent`]. Further repetitions are only counted, so that a flood needs no clock and no lock.
 const MAX_TIMED_REPETITIONS: u64 = 16;
@@ -116,6 +118,36 @@ impl IncidentLog {
             return false;
         }
         self.log_and_list(key, listed, incident)
+    }
+
+    /// Records an incident like [`record`](Self::record), separately for the first few topics of a source. All further
+    /// topics share an entry without a topic, so that a flood on many topics stays cheap and fills no history.
+    pub fn record_by_topic(
+        &self,
+        who: impl Source + Copy,
+        event: &str,
+        topic: &str,
+        incident: impl FnOnce() -> Incident,
+    ) {
+        let key = self.key(who, (event, topic));
+        let tracked = || self.slots_of(key).iter().map(|slot| slot.key.load(Relaxed));
+        let has_room = || tracked().filter(|used| *used != 0).count() < MAX_SEPARATE_TOPICS;
+        if tracked().any(|used| used == key.incident) || has_room() {
+            self.record(who, (event, topic), incident);
+            return;
+        }
+        self.record(who, event, || {
+            let example = incident();
+            let cause = format!(
+                "all topics without their own entry; example: {} (topic {topic:?})",
+                example.cause
+            );
+            Incident {
+                topic: None,
+                cause,
+                ..example
+            }
+        });
     }
 
     /// Adds an incident to the history without logging it, because it is usually harmless or is logged elsewhere.
@@ -367,6 +399,26 @@ mod tests {
         logged(|| (0..1000).for_each(|_| note(&incidents, "pump", "b")));
         logged(|| incidents.reset());
         assert_eq!(topics(0), [entry("b", 1001), entry("a", 6)]);
+    }
+
+    #[test]
+    fn an_entry_with_a_topic_counts_no_other_topic() {
+        let incidents = IncidentLog::default();
+        let deny_all = || {
+            for topic in (0..100).map(|n| n.to_string()) {
+                incidents.record_by_topic("pump", "denied", &topic, || denied("pump", &topic));
+            }
+        };
+        assert_eq!(logged(deny_all).len(), MAX_SEPARATE_TOPICS + 1);
+        deny_all();
+        let records = incidents.recent(0);
+        let counts = records.iter();
+        let counts = counts.map(|record| (record.incident.topic.as_deref(), record.count));
+        let mut counts = Vec::from_iter(counts);
+        counts.sort_unstable();
+        let separate = ["0", "1", "2", "3"].map(|topic| (Some(topic), 2));
+        assert_eq!(counts[0], (None, 192));
+        assert_eq!(counts[1..], separate);
     }
 
     #[test]

@@ -265,11 +265,9 @@ impl ReadAccess for ReadPermissions {
             return;
         };
         let (client_id, event) = (self.principal.client_id(), "delivery denied");
-        // Record denials on all topics as one diagnostic entry (incident) per client. A client may intentionally
-        // subscribe to more than it may read, and would otherwise cause an entry for each topic.
         counters
             .incidents()
-            .record(Recipient(client_id), (event, ""), || {
+            .record_by_topic(Recipient(client_id), event, topic, || {
                 let cause =
                     self.explain_denied_delivery(&listener.access.load(), topic, plugin_time);
                 Incident {

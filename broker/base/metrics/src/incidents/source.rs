@@ -14,6 +14,7 @@ pub trait Source {
 
 /// Wrapper that attributes an incident to the intended recipient of a dropped message. One message can affect thousands
 /// of recipients, so the history keeps their incidents apart from refusals.
+#[derive(Clone, Copy)]
 pub struct Recipient<T>(pub T);
 
 impl<T: Hash> Source for T {

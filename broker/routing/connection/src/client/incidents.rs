@@ -114,13 +114,15 @@ impl Client {
         });
     }
 
-    /// Logs that a message wasn't delivered because the client may not read it. If the same client had such an incident
-    /// recently, only a counter increases, because clients may intentionally subscribe to more than they may read.
+    /// Logs that a message wasn't delivered because the client may not read it. Only a few topics get their own
+    /// incident, because clients may intentionally subscribe to more than they may read.
     #[cold]
     pub fn report_undelivered(&self, counters: &WorkerCounters, topic: &str) {
-        self.report(counters, "delivery denied", "", topic, || {
-            self.explain_receive(&self.permissions.principal, topic)
-        });
+        let event = "delivery denied";
+        let principal = &self.permissions.principal;
+        let incident = || self.incident(event, topic, self.explain_receive(principal, topic));
+        let incidents = counters.incidents();
+        incidents.record_by_topic(principal.client_id(), event, topic, incident);
     }
 
     /// Logs that a message was dropped because it is larger than the client accepts.
