@@ -79,6 +79,28 @@ fn a_manual_ban_lasts_until_it_is_lifted_and_survives_a_restart() {
 }
 
 #[test]
+fn a_question_names_the_ban_that_would_be_replaced() {
+    let daemon = Daemon::with("");
+    let permanent = json!({ "kind": "client", "value": "pump", "reason": "stolen" });
+    let short = json!({ "kind": "client", "value": "pump", "seconds": 3600 });
+    succeed(&daemon, "POST", "bans?confirm=false", &permanent);
+    let (status, question) = request(&daemon, "POST", "bans?confirm=false", &short);
+    assert_eq!(status, 428);
+    assert_eq!(question["replaces"]["reason"], "stolen");
+    assert_eq!(bans(&daemon)[0]["until_at"], Value::Null);
+    for path in ["bans?confirm=true", "bans"] {
+        assert!(succeed(&daemon, "POST", path, &short)["until_at"].is_u64());
+    }
+
+    let filter = "bans/matching?client_id=cp-*";
+    let ask = || request(&daemon, "POST", filter, &json!({})).1;
+    assert_eq!(ask().get("replaces"), None);
+    let terms = json!({ "reason": "floods" });
+    succeed(&daemon, "POST", &format!("{filter}&confirm=true"), &terms);
+    assert_eq!(ask()["replaces"]["reason"], "floods");
+}
+
+#[test]
 fn a_banned_user_is_disconnected_and_others_are_not() {
     let daemon = Daemon::with("");
     let as_user = |client_id, name| Connect {
@@ -504,6 +526,10 @@ admin.tokens = [
     ] {
         let ban = json!({ "kind": kind, "value": value, "reason": "x".repeat(reason_bytes) });
         assert_eq!(ask(caller, "POST", "", ban).0, status, "{caller} {value}");
+    }
+    let own_list = super::json(&ask("acme", "GET", "", Value::Null).2);
+    for ban in own_list["bans"].as_array().expect("a list") {
+        assert_eq!(ban["can_change"], ban["value"] != "eve@acme");
     }
     for (name, status) in [
         ("ada@acme", 200),

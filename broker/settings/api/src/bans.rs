@@ -3,7 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::clients::{CONFIRM, FILTER, Preview, filter_and};
+use crate::ErrorCode;
+use crate::clients::{CONFIRM, FILTER, filter_and};
 use crate::operation::Operation;
 use crate::parameter::{NODE, Parameter};
 
@@ -19,8 +20,8 @@ pub const ADD: Operation<Request, BanSet> = Operation::post(
     "Ban a client ID, a user name, an address, or a client ID from an address",
 )
 .open_to_tenants()
-.parameters(&[CONFIRM])
-.or_question::<Preview>()
+.parameters(&[CONFIRM_BAN])
+.or_question::<BanQuestion>()
 .audit_request_fields(&["kind", "value", "pattern", "seconds", "reason"]);
 
 pub const ADD_MATCHING: Operation<BanTerms, BanSet> = Operation::post(
@@ -30,7 +31,7 @@ pub const ADD_MATCHING: Operation<BanTerms, BanSet> = Operation::post(
 )
 .open_to_tenants()
 .parameters(ADD_MATCHING_PARAMETERS)
-.or_question::<Preview>()
+.or_question::<BanQuestion>()
 .audit_request_fields(&["seconds", "reason"]);
 
 pub const LIFT: Operation<(), BanLifted> =
@@ -47,6 +48,10 @@ pub const LIFT_MATCHING: Operation<(), BanLifted> = Operation::delete(
 .parameters(&FILTER);
 
 const ADD_MATCHING_PARAMETERS: &[Parameter] = filter_and![CONFIRM];
+const CONFIRM_BAN: Parameter = Parameter::flag(
+    CONFIRM.name,
+    "A pattern gets the status 428 unless this is true. Other bans get it if this is false and the target is already banned",
+);
 pub const ALL: Parameter = Parameter::flag(
     "all",
     "Include manual bans that have ended, but are not removed yet",
@@ -138,6 +143,9 @@ pub struct Ban {
     /// Reason why the ban doesn't keep clients out on some node. Missing if it works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// Whether the caller's tenant may lift or replace the ban. Only in the lists of a tenant's caller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub can_change: Option<bool>,
 }
 
 responses! {
@@ -151,6 +159,23 @@ responses! {
     optional {
         /// Time of the node's system clock, in milliseconds since 1970. Only in replies to other nodes.
         pub now_at: Option<u64>,
+    }
+
+    /// Response with status 428 to a ban that needs `confirm=true`. Nothing was changed.
+    pub struct BanQuestion {
+        /// Error message.
+        pub error: String,
+    } optional {
+        /// Always `confirmation_required`.
+        pub code: Option<ErrorCode>,
+        /// Number of clients that match a pattern or filter, connected or offline.
+        pub matched: Option<usize>,
+        /// Number of the clients in `matched` that are connected.
+        pub connected: Option<usize>,
+        /// Nodes whose clients are not counted.
+        pub missing: Option<Vec<String>>,
+        /// Current ban of the same target, whose end and reason would be replaced.
+        pub replaces: Option<Ban>,
     }
 
     /// Ban that was set.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dunlin_api::ErrorCode;
 use dunlin_api::bans::{
-    ADD, ADD_MATCHING, ALL, AUTOMATIC, BanLifted, BanSet, BanTerms, Bans, LIFT,
+    ADD, ADD_MATCHING, ALL, AUTOMATIC, BanLifted, BanQuestion, BanSet, BanTerms, Bans, LIFT,
     MAX_REASON_CHARACTERS, MAX_VALUE_CHARACTERS, PATTERN, Request,
 };
 use dunlin_api::clients::CONFIRM;
@@ -90,6 +90,7 @@ pub async fn list(call: &Call) -> Answer<Bans> {
         if users.is_limited() && ban.tenant != call.caller.tenant {
             record.by = Some("operator".into());
         }
+        record.can_change = users.is_limited().then(|| !is_foreign(call, &target));
         record.warning = filters::warning(&call.admin, &target);
         bans.push(record);
     }
@@ -159,6 +160,16 @@ pub async fn add(call: &Call, mut request: Request) -> Answer<BanSet> {
         ));
     }
     check_reason(&terms)?;
+    // Without the parameter, a ban replaces an earlier one, as in release 0.5.0.
+    if call.flag(CONFIRM.name) == Some(false) {
+        let question = question(call, &target).await?;
+        if question.replaces.is_some() {
+            return Err(reply::with_json(
+                StatusCode::PRECONDITION_REQUIRED,
+                &question,
+            ));
+        }
+    }
     let forwarded = NodeRequest::on_behalf_of(&call.caller, ADD.request().body(&request));
     set(call, target, terms, &forwarded).await
 }
@@ -176,13 +187,40 @@ async fn add_filter(call: &Call, conditions: ClientFilter, terms: BanTerms) -> A
         selection::check_for_action(call, &conditions)?;
         filters::check_tenant_prefix(call, &conditions)?;
         if call.flag(CONFIRM.name) != Some(true) {
+            let mut question = question(call, &target).await?;
             let preview = selection::preview(call, &conditions).await;
-            return Err(selection::question(preview));
+            question.error = preview.error;
+            question.matched = Some(preview.matched);
+            question.connected = Some(preview.connected);
+            question.missing = Some(preview.missing);
+            return Err(reply::with_json(
+                StatusCode::PRECONDITION_REQUIRED,
+                &question,
+            ));
         }
     }
     let request = ADD_MATCHING.request().with_all(conditions.parameters());
     let forwarded = NodeRequest::on_behalf_of(&call.caller, request.body(&terms));
     set(call, target, terms, &forwarded).await
+}
+
+/// Returns the question before a ban of `target`, with the ban that it would replace.
+async fn question(call: &Call, target: &BanTarget) -> Answer<BanQuestion> {
+    check_change(call, target).await?;
+    let clock = call.admin.router.read_clock();
+    let mut replaces = None;
+    let bans = call.admin.admissions.bans();
+    bans.for_each_active(clock.wall, |banned, ban| {
+        if banned == target {
+            replaces = Some(describe(target, ban, clock));
+        }
+    });
+    Ok(BanQuestion {
+        error: "the target is already banned: replace the ban with confirm=true".into(),
+        code: Some(ErrorCode::ConfirmationRequired),
+        replaces,
+        ..BanQuestion::default()
+    })
 }
 
 /// Sets a ban on all nodes. They get the request `forwarded` if the catalog cannot be changed.
@@ -308,7 +346,7 @@ async fn lift_target(call: &Call, target: &BanTarget) -> Answer<BanLifted> {
             "no such ban on the nodes that responded; missing: {}",
             missing.join(", ")
         );
-        Err(reply::not_found(&what))
+        Err(reply::error(ErrorCode::NoAnswer, &what))
     }
 }
 
@@ -337,22 +375,23 @@ async fn check_change(call: &Call, target: &BanTarget) -> Answer<()> {
         let what = "bans of tenants need a majority of the cluster; nothing was changed";
         return Err(reply::error(ErrorCode::Unavailable, what));
     }
-    let known = call.admin.admissions.bans().manual(target);
-    let now = call.admin.router.now().wall;
-    let is_foreign =
-        known.is_some_and(|ban| !ban.is_expired(now) && ban.tenant != call.caller.tenant);
-    let catalog = call.admin.catalog.current();
-    if is_foreign
-        || catalog
-            .ban(target)
-            .is_some_and(|ban| ban.tenant != call.caller.tenant)
-    {
+    if is_foreign(call, target) {
         return Err(tenant_scope::refusal(
             own,
             "only the broker's operator may change this ban",
         ));
     }
     Ok(())
+}
+
+/// Returns whether someone outside the caller's tenant has banned `target`.
+fn is_foreign(call: &Call, target: &BanTarget) -> bool {
+    let own = &call.caller.tenant;
+    let known = call.admin.admissions.bans().manual(target);
+    let now = call.admin.router.now().wall;
+    let catalog = call.admin.catalog.current();
+    known.is_some_and(|ban| !ban.is_expired(now) && ban.tenant != *own)
+        || catalog.ban(target).is_some_and(|ban| ban.tenant != *own)
 }
 
 /// Makes a change of the ban table durable. Returns whether it is in the catalog.

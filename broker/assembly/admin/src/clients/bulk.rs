@@ -5,6 +5,7 @@ use dunlin_api::merge::Merge;
 use dunlin_codec::ReasonCode;
 use dunlin_reconciler::pacing::Pace;
 use futures_util::future::join_all;
+use hyper::StatusCode;
 use tokio::time::timeout;
 
 use super::details::{DETAILS_TIMEOUT, DISCONNECTED_BY_OPERATOR};
@@ -28,7 +29,11 @@ pub async fn disconnect_matching(call: &Call) -> Answer<Disconnected> {
     // No other node is asked before this one has accepted the request.
     selection::check_for_action(call, &filter)?;
     if call.flag(CONFIRM.name) != Some(true) {
-        return Err(selection::question(selection::preview(call, &filter).await));
+        let preview = selection::preview(call, &filter).await;
+        return Err(reply::with_json(
+            StatusCode::PRECONDITION_REQUIRED,
+            &preview,
+        ));
     }
     let request = NodeRequest::on_behalf_of(&call.caller, call.repeat(DISCONNECT_MATCHING));
     let others = selection::ask_other_stores(call, request);

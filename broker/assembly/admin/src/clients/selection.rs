@@ -13,7 +13,7 @@ use super::users::Users;
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::guard::Caller;
-use crate::http::reply::{self, Answer, Reply};
+use crate::http::reply::{self, Answer};
 use crate::peers::replies::NodeReplies;
 use crate::peers::request::NodeRequest;
 use crate::tenant_scope;
@@ -187,22 +187,16 @@ pub async fn preview(call: &Call, filter: &ClientFilter) -> Preview {
         preview.matched += part.total;
         preview.connected += part.connected;
     }
-    Preview { missing, ..preview }
-}
-
-/// Returns the response that asks for the confirmation of a bulk action.
-pub fn question(preview: Preview) -> Reply {
-    let code = ErrorCode::ConfirmationRequired;
     let error = format!(
         "nothing was changed: send the request again with confirm=true (matching clients: {}, connected: {})",
         preview.matched, preview.connected
     );
-    let body = Preview {
+    Preview {
         error,
-        code: Some(code),
+        missing,
+        code: Some(ErrorCode::ConfirmationRequired),
         ..preview
-    };
-    reply::with_json(reply::status_of(code), &body)
+    }
 }
 
 /// Sends a request to all other stores, unless the call only concerns this node.

@@ -16,6 +16,7 @@ pub fn to_record(who: &BanTarget, ban: &Ban) -> BanRecord {
         since_at: ban.updated_at.0,
         version: (ban.version != ban.updated_at.0).then_some(ban.version),
         warning: None,
+        can_change: None,
     }
 }
 
