@@ -3,7 +3,8 @@
 use std::collections::HashSet;
 
 use dunlin_codec::{Connect, Property, Qos, ReasonCode, Version, Will};
-use dunlin_testkit::{Daemon, properties};
+use dunlin_testkit::fleet::Device;
+use dunlin_testkit::{Daemon, Wait, properties};
 use serde_json::{Value, json};
 
 fn get(daemon: &Daemon, path: &str) -> Value {
@@ -168,6 +169,82 @@ fn client_details_are_complete() {
         "the client disconnected normally"
     );
     assert_eq!(daemon.http("GET", "/api/v1/clients/nobody", "").0, 404);
+}
+
+#[test]
+fn the_queue_of_an_offline_client_has_its_unacknowledged_messages_and_does_not_drain() {
+    let daemon = Daemon::with("");
+    let list = properties(&[
+        Property::SessionExpiryInterval(300),
+        Property::ReceiveMaximum(2),
+    ]);
+    let mut slow = daemon.client_with(&Connect {
+        version: Version::Mqtt5,
+        client_id: "slow",
+        properties: list.as_properties(),
+        ..Connect::default()
+    });
+    slow.subscribe("jobs", Qos::AtLeastOnce);
+    let mut publisher = daemon.client("publisher");
+    for _ in 0..7 {
+        publisher.publish("jobs", b"x", Qos::AtLeastOnce);
+    }
+    for _ in 0..2 {
+        slow.receive();
+    }
+    slow.lose();
+    daemon.expect_metric("connections_closed_total", 1);
+    Wait::seconds(30).until("all messages are counted", || {
+        get(&daemon, "clients/slow")["queued_messages"] == 7
+    });
+    let offline = get(&daemon, "clients/slow");
+    assert_eq!(offline["queue_drained_in_seconds"], Value::Null);
+}
+
+#[test]
+fn presence_follows_the_connections_and_searches_only_client_ids() {
+    let daemon = Daemon::with("presence.enabled = true\ntenants = [{ name = 'acme' }]\n");
+    let states = |query: &str| {
+        let page = get(&daemon, &format!("presence?{query}"));
+        let clients = page["clients"].as_array().expect("a list").iter();
+        Value::from_iter(clients.map(|client| json!([client["client_id"], client["state"]])))
+    };
+    let long_id = "x".repeat(2000);
+    for (client_id, user) in [
+        ("Hall/1", "ada"),
+        ("meter", "ada@acme"),
+        ("pump", "ada"),
+        (long_id.as_str(), "ada"),
+    ] {
+        Device::new(client_id, user).connect(&daemon).disconnect();
+    }
+    Wait::seconds(30).until("all disconnects are recorded", || {
+        let page = get(&daemon, "presence").to_string();
+        page.matches(r#""reason":"normal""#).count() == 4
+    });
+    // Connections that begin now have no state, or keep the state "offline".
+    let file = daemon.file("dunlin.toml");
+    let settings = std::fs::read_to_string(file).expect("the configuration");
+    let settings = settings.replace("presence.enabled = true", "presence.enabled = false");
+    daemon.write("dunlin.toml", &settings);
+    crate::deleted_users::reload(&daemon);
+    let _clients = ["pump", "new"].map(|client_id| daemon.client(client_id));
+    let expected = json!([
+        ["$tenant/acme/meter", "offline"],
+        ["Hall/1", "offline"],
+        ["new", "online"],
+        ["pump", "online"],
+        [long_id, "offline"],
+    ]);
+    assert_eq!(states(""), expected);
+    assert_eq!(states("search=hALL/"), json!([["Hall/1", "offline"]]));
+    assert_eq!(states("search=state"), json!([]));
+    assert_eq!(states("after=Hall/1&limit=1"), json!([["new", "online"]]));
+    let first = get(&daemon, "presence?limit=2");
+    assert_eq!(
+        json!([first["connected"], first["enabled"], first["next"]]),
+        json!([2, false, "Hall/1"])
+    );
 }
 
 #[test]

@@ -9,6 +9,7 @@ pub mod list;
 pub mod merge;
 mod order;
 mod page;
+pub mod presence;
 pub mod purge;
 pub mod selection;
 pub mod subscriptions;

@@ -16,7 +16,7 @@ pub struct QueueForecast {
     pub age: Option<u64>,
     /// Time until a limit is reached. `None` unless the queue grows.
     pub full_in: Option<u64>,
-    /// Time until the queue is empty. `None` unless it shrinks.
+    /// Time until the queue is empty. `None` unless it shrinks and its client is connected.
     pub drained_in: Option<u64>,
 }
 
@@ -50,10 +50,12 @@ impl QueueForecast {
                 seconds_to_cover_remaining(it.room, it.bytes_per_second.max(growth.bytes))
             }),
         ];
+        let drained_in = seconds_to_cover_remaining(size.bytes as u64, -growth.bytes);
         QueueForecast {
             age: age(router, session),
             full_in: times.into_iter().flatten().min(),
-            drained_in: seconds_to_cover_remaining(size.bytes as u64, -growth.bytes),
+            // The trend may be from before the client has left.
+            drained_in: drained_in.filter(|_| session.is_connected()),
         }
     }
 }

@@ -82,6 +82,15 @@ pub const SUBSCRIPTIONS: Operation<(), Subscriptions> = Operation::get(
 .parameters(SUBSCRIPTION_PARAMETERS)
 .on_all_stores();
 
+pub const PRESENCE: Operation<(), Presence> = Operation::get(
+    "list_presence",
+    "presence",
+    "Connected clients, and the last disconnects of the others",
+)
+.open_to_tenants()
+.parameters(PRESENCE_PARAMETERS)
+.on_all_stores();
+
 /// Fields by which clients can be sorted.
 pub const SORT_FIELDS: &[&str] = &[
     "client_id",
@@ -168,6 +177,11 @@ const SUBSCRIPTION_PARAMETERS: &[Parameter] = &[
     LIMIT,
     AFTER,
     NODE,
+];
+const PRESENCE_PARAMETERS: &[Parameter] = &[
+    Parameter::text("search", "Part of the client ID, in upper or lower case"),
+    LIMIT,
+    AFTER,
 ];
 
 responses! {
@@ -308,7 +322,7 @@ responses! {
         pub queue_age_seconds: Option<Option<u64>>,
         /// Estimated time until the queue is full; null unless it grows or is full.
         pub queue_full_in_seconds: Option<Option<u64>>,
-        /// Estimated time until the queue is empty; null unless it shrinks.
+        /// Estimated time until the queue is empty; null unless it shrinks and the client is connected.
         pub queue_drained_in_seconds: Option<Option<u64>>,
     }
 
@@ -389,6 +403,38 @@ responses! {
         pub node: String,
         /// Maximum QoS; null if the subscription has just ended.
         pub qos: Option<u8>,
+    }
+
+    /// Page of the clients that are connected, or have a retained state.
+    pub struct Presence {
+        /// Clients, sorted by client ID.
+        pub clients: Vec<ClientPresence>,
+        /// Number of matching clients on all pages that are connected.
+        pub connected: usize,
+        /// Whether disconnects are recorded, which `presence.enabled` sets.
+        pub enabled: bool,
+        /// Value of `after` for the next page; null on the last page.
+        pub next: Option<String>,
+        /// Nodes whose connections are not included.
+        pub missing: Vec<String>,
+    }
+
+    /// Current or last connection of a client.
+    pub struct ClientPresence {
+        /// Client ID.
+        pub client_id: String,
+        /// `online`, `offline`, or `unknown` if the client may still be connected to a node in `missing`.
+        pub state: String,
+        /// Time since which the client is in this state, in milliseconds since 1970; null if it is unknown.
+        pub since_at: Option<u64>,
+        /// Reason of the disconnect, as in client events.
+        pub reason: Option<String>,
+        /// User name.
+        pub user: Option<String>,
+        /// IP address.
+        pub address: Option<String>,
+        /// Node that had the session.
+        pub node: String,
     }
 }
 

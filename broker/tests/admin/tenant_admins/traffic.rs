@@ -56,6 +56,7 @@ fn lists_and_commands_show_only_the_tenant() {
         "clients?search=pump",
         "clients/$tenant/acme/pump",
         "subscriptions",
+        "presence",
         "retained",
         "retained/$tenant/acme/t",
         "topics/list",

@@ -26,7 +26,10 @@ const TAGS: &[(&str, &[&str])] = &[
         ],
     ),
     ("Alarms and history", &["alarms", "history"]),
-    ("Clients", &["clients", "client", "subscriptions"]),
+    (
+        "Clients",
+        &["clients", "client", "subscriptions", "presence"],
+    ),
     ("Bans", &["bans"]),
     ("Messages and topics", &["publish", "retained", "topics"]),
     ("Queues", &["queues"]),
