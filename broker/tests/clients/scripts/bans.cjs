@@ -10,18 +10,20 @@ const [url, broker, token] = process.argv.slice(2);
 const BANNED = { code: 0x8a };
 const connect = (clientId, password = "secret") =>
   mqtt.connectAsync(broker, { clientId, username: "ada", password, protocolVersion: 5, reconnectPeriod: 0 }, false);
-const choose = (page, name, value) => page.call((name, value) => {
+const choose = (page, name, value) => page.until(`the field ${name}`, (name, value) => {
   const select = document.querySelector(`dialog [name=${name}]`);
   select.value = value;
-  select.dispatchEvent(new Event("change"));
+  return select.dispatchEvent(new Event("change"));
 }, name, value);
 const buttons = (page) => page.call(() =>
   [...document.querySelectorAll("main button")].filter((it) => it.offsetParent).map((it) => it.textContent));
 
 async function logIn(page, role) {
   await page.open(`${url}?${role}#token=${encodeURIComponent(`${token} as ${role}`)}`);
-  await page.until("the role", (role) => document.body.dataset.role === role, role);
+  await page.until("the role", async (role) => location.search === "?" + role && (await import("./caller.js")).caller.role === role, role);
 }
+const api = (role, path, body) => fetch(url + "api/v1/" + path, { method: body ? "POST" : "GET", body: JSON.stringify(body),
+  headers: { Authorization: `Bearer ${token} as ${role}`, "Content-Type": "application/json" } });
 const go = (page, hash) => page.call((hash) => { location.hash = hash; }, hash);
 
 async function submit(page, notice) {
@@ -34,7 +36,6 @@ async function banFromPanel(page) {
   await connect("pump/7");
   await go(page, "clients/pump%2F7");
   await page.shows("Keep alive");
-  assert((await buttons(page)).includes("Ban"));
   await page.click(".panel button", "Ban");
   await choose(page, "kind", "device");
   await page.enter("Reason (optional)", "Floods the broker");
@@ -46,7 +47,7 @@ async function banFromPanel(page) {
 async function banFromList(page) {
   await go(page, "bans");
   await page.shows(/Floods the broker\s+operate[^]*In (\d\d\smin|1\sh)/);
-  await page.activate("Add ban");
+  await page.activate("Add ban …");
   await choose(page, "kind", "address");
   await page.enter("Value", "..");
   await page.press("Enter");
@@ -57,20 +58,52 @@ async function banFromList(page) {
   await page.capture("bans");
 }
 
+async function startBan(page, kind, value) {
+  await page.click("main button", "Add ban");
+  await choose(page, "kind", kind);
+  await page.enter("Value", value);
+  await page.click("dialog button.main");
+}
+
+async function keepPermanentBan(page) {
+  await startBan(page, "client", "..");
+  await page.shows(/Already banned permanently[^]*Press Ban again/);
+  await page.click("dialog button", "Cancel");
+  const { bans } = await (await api("read", "bans")).json();
+  assert.equal(bans.find(({ value }) => value === "..").until_at, null);
+}
+
+async function banPattern(page) {
+  await connect("cp-1");
+  await startBan(page, "client", "cp-*");
+  await page.shows("1 matching client, 1 connected.");
+  await connect("cp-2");
+  await submit(page, /client_id=cp-\S+ was banned/);
+  await assert.rejects(connect("cp-3"), BANNED);
+  await page.click('button[aria-label^="Unban client_id="]');
+  await submit(page, "was unbanned.");
+  await connect("cp-3");
+}
+
+async function showWarning(page) {
+  assert((await api("admin", "users", { name: "bob@acme", password: "a long secret" })).ok);
+  await startBan(page, "user", "bob");
+  await page.shows(/bob was banned[^]*does not apply to the users of tenants/);
+  await page.click("dialog button", "Done");
+}
+
 async function onlyRead(page) {
   await logIn(page, "read");
   await go(page, "bans");
-  await page.shows(/Your token has the role read[^]*Floods the broker/);
+  await page.shows("Floods the broker");
   assert.deepEqual(await buttons(page), []);
-  const headers = { Authorization: `Bearer ${token} as read`, "Content-Type": "application/json" };
-  const response = await fetch(url + "api/v1/bans", { method: "POST", headers, body: '{"kind":"user","value":"ada"}' });
-  assert.equal(response.status, 403);
+  assert.equal((await api("read", "bans", { kind: "user", value: "ada" })).status, 403);
   await logIn(page, "operate");
 }
 
 async function unban(page) {
   await go(page, "bans");
-  for (const value of ["..", "pump/7@127.0.0.1"]) {
+  for (const value of ["..", "pump/7@127.0.0.1", "bob"]) {
     await page.click(`button[aria-label="Unban ${value}"]`);
     await submit(page, value + " was unbanned.");
   }
@@ -93,9 +126,9 @@ async function banFromProblem(page) {
 withPage(async (page) => {
   await page.look({});
   await logIn(page, "operate");
-  for (const step of [banFromPanel, banFromList, onlyRead, unban, banFromProblem]) await step(page);
-  // Browsers always log the responses for the invalid address, and for the client whose session the ban has ended.
-  assert.deepEqual(page.output.filter((line) => !/400.*\/bans$|404.*\/clients\/pump/.test(line)), []);
+  for (const step of [banFromPanel, banFromList, keepPermanentBan, banPattern, showWarning, onlyRead, unban, banFromProblem]) await step(page);
+  // Browsers always log the responses for the invalid address, for questions, and for the client whose session the ban has ended.
+  assert.deepEqual(page.output.filter((line) => !/(400|428).*\/bans\?|404.*\/client\?id=pump/.test(line)), []);
   console.log("ok");
 }).then(() => process.exit(0), (error) => {
   console.error(error);

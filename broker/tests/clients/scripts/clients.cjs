@@ -1,13 +1,15 @@
-// Finds the busiest client in the dashboard, sorts and filters the list of clients, and opens clients with unusual IDs.
+// Finds the busiest client in the dashboard, sorts and filters the list of clients, opens clients with unusual IDs, and
+// ends sessions one by one and by filter.
 //
 // Arguments: URL of the dashboard and MQTT URL of the broker.
 "use strict";
 const assert = require("node:assert");
 const mqtt = require("mqtt");
-const { withPage } = require("./chromium.cjs");
+const { getJson, withPage } = require("./chromium.cjs");
 
 const [url, broker] = process.argv.slice(2);
 const LONG_ID = "long-" + "x".repeat(20_000) + "-end";
+const PERSISTENT = { clean: false, properties: { sessionExpiryInterval: 600 } };
 
 const connect = (clientId, options = {}) =>
   mqtt.connectAsync(broker, { clientId, protocolVersion: 5, reconnectPeriod: 0, ...options });
@@ -25,6 +27,9 @@ async function sortAndFilter(page) {
   await click(page, "All clients by rate");
   await startsWith(page, "video");
   await page.shows("3 connected, 1 offline");
+  await click(page, "Totals");
+  await page.shows("Totals of the current connection");
+  await page.until("the order by totals", () => document.querySelector("[aria-sort=descending]").textContent === "Messages in");
   await page.tabTo("Client");
   await page.press("Enter");
   await startsWith(page, "..");
@@ -35,9 +40,9 @@ async function sortAndFilter(page) {
   await startsWith(page, "sleeper");
   await click(page, "All");
   await page.call(() => document.querySelector("main input[type=search]").focus());
-  await page.type("door bell");
-  await page.shows('No client matches "door bell".');
-  await page.until("a link to refusals", () => document.querySelector(".pager a").hash === "#refused?client=door+bell");
+  await page.type("door bell ");
+  await page.shows("No matching clients.");
+  await page.until("a link to refusals", () => document.querySelector(".matches a").hash === "#refused?client=door+bell");
 }
 
 async function showLongId(page) {
@@ -73,22 +78,92 @@ async function formatDelays(page) {
   assert.deepEqual(texts.map((text) => text.replaceAll("\u00a0", " ")), ["0.26 ms", "850 ms", "1.5 s", "19 min", "over 3.7 h", "5 h"]);
 }
 
+/** Opens the dialog of an action, and waits for its text. */
+async function ask(page, label, text) {
+  await page.click("main button", label);
+  await page.until("the dialog", () => document.querySelector("dialog[open]") !== null);
+  await page.shows(text);
+}
+async function confirm(page, notice) {
+  await page.click("dialog button.main");
+  await page.shows(notice);
+}
+
 async function disconnectDots(page) {
   await page.open(url + "#clients/..");
-  await click(page, "Disconnect");
-  await page.tabTo("Disconnect");
-  await page.press("Enter");
-  await page.shows(".. was disconnected");
+  await ask(page, "Disconnect …", "The session ends, and loses 0 subscriptions and 0 queued messages.");
+  await confirm(page, ".. was disconnected");
+}
+
+async function endOnlyTheNamedSession(page, publisher) {
+  const other = await connect("other", PERSISTENT);
+  await other.subscribeAsync("mail", { qos: 1 });
+  await other.endAsync();
+  for (const text of ["one", "two"]) await publisher.publishAsync("mail", text, { qos: 1 });
+  const showsOffline = (id) => page.until(id, (id) => document.querySelector(`.panel [aria-label="End session ${id}"]`) !== null, id);
+  for (const id of ["sleeper", "other"]) {
+    await page.open(`${url}#clients/${id}`);
+    await showsOffline(id);
+  }
+  await ask(page, "End session", "Deletes 1 subscription and 2 queued messages.");
+  await page.call(() => history.back());
+  await showsOffline("sleeper");
+  await page.until("no dialog", () => !document.querySelector("dialog"));
+  await page.call(() => history.forward());
+  await showsOffline("other");
+  await ask(page, "End session", "End session other?");
+  await confirm(page, "The session of other was deleted.");
+  await page.shows("No session has this client ID");
+  assert.equal((await getJson(url + "api/v1/clients/sleeper")).client_id, "sleeper");
+}
+
+async function findOnlineClients(page) {
+  await page.open(url + "#presence");
+  await page.shows(/Presence is off[^]*video\s+Online/);
+  await page.enter("Client ID", " VID ");
+  await page.shows(/\b1 online[^]*video/);
+  await page.enter("Client ID", "state");
+  await page.shows("No matching clients.");
+}
+
+async function actOnFirmware(page) {
+  const charger = (id, fw) => connect(id, { properties: { userProperties: { fw } } });
+  const [, , newer] = await Promise.all([charger("cp-1", "1.2"), charger("cp-2", "1.2"), charger("cp-3", "1.3")]);
+  await page.open(url + "#clients/cp-1");
+  await page.click(".panel a", "fw=1.2");
+  await page.shows(/2 clients: 2 connected[^]*cp-2\s+fw=1\.2/);
+  await page.capture("clients-by-property");
+  await ask(page, "Disconnect all matching", /property=fw=1\.2[^]*2 matching clients, 2 connected/);
+  await confirm(page, "2 clients disconnected.");
+  await page.shows("No matching clients.");
+  await ask(page, "Ban all matching", "0 matching clients");
+  await confirm(page, "was banned.");
+  await assert.rejects(charger("cp-4", "1.2"), { code: 0x8a });
+  await newer.publishAsync("still", "connected", { qos: 1 });
+}
+
+async function findOldPasswords(page) {
+  async function post(path, body) {
+    const headers = { Authorization: "Bearer " + process.env.ADMIN_TOKEN, "Content-Type": "application/json" };
+    const response = await fetch(url + "api/v1/" + path, { method: "POST", headers, body: JSON.stringify(body) });
+    assert(response.ok, await response.text());
+  }
+  await post("users", { name: "ada", password: "the-old-password", attributes: { site: "north" } });
+  await connect("tablet", { username: "ada", password: "the-old-password" });
+  await post("users/ada", { password: "the-new-password", keep_old_seconds: 600 });
+  await page.open(url + "#clients?uses_old_password=true&attribute=site%3Dn*");
+  await page.shows(/\b1 client:[^]*tablet\s+Old password\s+site=north/);
+  await page.click("main a", "tablet");
+  await page.shows(/Password\s+Old password[^]*Attributes\s+site=north/);
 }
 
 async function main() {
-  const sleeper = await connect("sleeper", { clean: false, properties: { sessionExpiryInterval: 600 } });
+  const sleeper = await connect("sleeper", PERSISTENT);
   await sleeper.endAsync();
   const [video, long] = [await connect("video"), await connect(LONG_ID, { username: "u".repeat(500) })];
   await connect("..");
   await long.subscribeAsync("t".repeat(900));
-  setInterval(() => video.publish("frames", Buffer.alloc(900)), 20);
-  setInterval(() => long.publish("state", "on"), 1000);
+  const timers = [setInterval(() => video.publish("frames", Buffer.alloc(900)), 20), setInterval(() => long.publish("state", "on"), 1000)];
   await withPage(async (page) => {
     await page.look({});
     await sortAndFilter(page);
@@ -96,7 +171,14 @@ async function main() {
     await showInvisibleCharacters(page);
     await formatDelays(page);
     if (page.output.length) throw new Error("unexpected console output:\n" + page.output.join("\n"));
+    timers.forEach(clearInterval);
     await disconnectDots(page);
+    await endOnlyTheNamedSession(page, video);
+    await findOnlineClients(page);
+    await actOnFirmware(page);
+    await findOldPasswords(page);
+    // Browsers always log the responses for ended sessions and for previews.
+    assert.deepEqual(page.output.filter((line) => !/status of (404|428)/.test(line)), []);
   });
   console.log("ok");
 }

@@ -13,7 +13,7 @@ async function filterRefusals(page) {
   await page.shows("2 of 2 shown");
   await page.press("/");
   await page.type("nobody");
-  await page.shows('No entry matches "nobody".');
+  await page.shows("No matching entries.");
   await page.until("the filter in the address", () => location.hash === "#refused?client=nobody");
   await page.open(dashboard + "#refused?reason=Publish+denied");
   await page.shows(/pump[^]*127\.0\.0\.1[^]*acl:2[^]*1 of 1 shown/);

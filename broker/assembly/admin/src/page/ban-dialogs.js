@@ -1,11 +1,13 @@
 // @ts-check
-// Dialogs that set and lift bans, and the buttons that open them from other pages.
+// Buttons that set and lift bans.
 
-import { post, remove } from "./api.js";
+import { action } from "./actions.js";
 import { caller, ownPrefix } from "./caller.js";
 import { fill, h } from "./dom.js";
-import { field, formDialog, select, textInput } from "./forms.js";
-import { joinNames, shortened } from "./words.js";
+import { field, select, textInput } from "./forms.js";
+import { notesOn } from "./loading.js";
+import { warning } from "./parts.js";
+import { RequestError, count, moment, shortened, some } from "./words.js";
 
 /** @typedef {Record<string, string | null | undefined>} Targets Values that could be banned, by their kind. */
 
@@ -18,67 +20,85 @@ export const KINDS = {
 };
 /** Labels by the number of seconds. */
 const DURATIONS = { 600: "10 minutes", 3600: "1 hour", 86400: "1 day", 604800: "7 days", 2592000: "30 days", "": "Permanent" };
+const MATCHES = { exact: "Exactly this value", pattern: "Pattern with * and ?, or range such as 192.0.2.0/24" };
 
-/**
- * Asks for the details of a ban. Offers only the `targets`, if there are any.
- * @param {Targets | null} targets
- * @param {() => Promise<unknown>} [refresh]
- */
-export function ban(targets, refresh) {
-  const kinds = allowedKinds();
-  const offered = Object.entries(kinds).filter(([name]) => !targets || targets[name]);
-  const kind = select("kind", Object.fromEntries(offered.map(([name, { label }]) => [name, label])));
-  const value = textInput("value", { readonly: Boolean(targets) }), effect = h("small", { role: "status" });
-  function describe() {
-    if (targets) value.value = shortened(targets[kind.value] ?? "");
-    value.placeholder = kinds[kind.value].example;
-    fill(effect, kinds[kind.value].effect);
-  }
-  kind.onchange = describe;
-  describe();
-  formDialog({
-    title: "Add ban", verb: "Ban", refresh,
-    content: [h("p", "Matching clients are disconnected on all nodes, and their wills are discarded."),
-      field("Kind", kind), field("Value", value), effect, field("Duration", select("seconds", DURATIONS, "3600")),
-      field("Reason (optional)", textInput("reason", { required: false }))],
-    async send(values) {
-      const set = await post("bans", { kind: values.kind, value: targets?.[values.kind] ?? values.value, pattern: false,
-        seconds: Number(values.seconds) || undefined, reason: values.reason || undefined });
-      return `${shortened(set.value)} was banned.${pending(set.missing)}`;
-    },
-  });
+export const banFields = () =>
+  [field("Duration", select("seconds", DURATIONS, "3600")), field("Reason (optional)", textInput("reason", { required: false }))];
+/** @param {Record<string, string>} values */
+export const banTerms = ({ seconds, reason }) => ({ seconds: Number(seconds) || undefined, reason: reason || undefined });
+
+/** Describes the API's preview of a filter. @param {Record<string, any>} preview */
+export const matchCount = (preview) =>
+  [`${some(preview.matched, "matching client")}, ${count(preview.connected)} connected.`, notesOn(preview)];
+
+/** Lists what a ban does, including the counts and the earlier ban in the API's question. @param {Record<string, any>} question */
+export function banEffects(question) {
+  const { matched, replaces: old } = question, end = old?.until_at ? "until " + moment(old.until_at) : "permanently";
+  return [matched !== undefined && matchCount(question), "Matching clients are disconnected, lose their wills, and cannot log in.",
+    old && warning(`Already banned ${end} (${shortened(old.reason)}). The new ban replaces that end and reason.`)];
 }
 
-/** @param {{ kind: string, value: string }} target @param {() => Promise<unknown>} refresh */
-export const unban = ({ kind, value }, refresh) => formDialog({
-  title: `Unban ${shortened(value)}?`, verb: "Unban", refresh,
-  content: [h("p", "Matching clients can connect again at once, unless another ban applies to them.")],
-  async send() {
-    // Browsers remove the path segments `.` and `..`. A ban that ends at once replaces the existing one.
-    const { missing } = await (/^\.\.?$/.test(value) ? post("bans", { kind, value, seconds: 0 })
-      : remove(`bans/${kind}/${encodeURIComponent(value)}`));
-    return `${shortened(value)} was unbanned.${pending(missing)}`;
-  },
+/** Creates a button for a ban. Offers only the `targets`, if there are any. @param {string} label @param {Targets} [targets] */
+export const banButton = (label, targets) => action({
+  operation: "create_ban", label, target: targets?.client ?? targets?.address ?? undefined, look: targets ? "danger" : "main",
+  ask: () => askForBan(targets), done: ({ value }) => `${shortened(value)} was banned.`,
 });
 
-/**
- * Creates the button that bans a client by its ID, user or address.
- * @param {{ client_id: string, user: string | null, address: string | null }} client
- * @param {() => Promise<unknown>} refresh
- */
-export function banClientButton({ client_id: client, user, address: socket }, refresh) {
-  const address = socket?.match(/^\[?([\da-f.:]+)(%\w+)?\]?:\d+$/)?.[1];
-  return button("Ban", { client, user, address, device: address && `${client}@${address}` }, refresh);
+/** @param {Targets} [targets] @returns {import("./actions.js").Question} */
+function askForBan(targets) {
+  const kinds = allowedKinds(), offered = Object.entries(kinds).filter(([name]) => !targets || targets[name]);
+  const kind = select("kind", Object.fromEntries(offered.map(([name, { label }]) => [name, label])));
+  const value = textInput("value", { readonly: Boolean(targets) }), match = select("match", MATCHES);
+  const hint = h("small"), effects = h("ul", { "aria-live": "polite" });
+  /** Ban whose question is on the screen. */
+  let asked = "";
+  function describe(question = {}) {
+    if (targets) value.value = shortened(targets[kind.value] ?? "");
+    value.placeholder = kinds[kind.value].example;
+    fill(hint, kinds[kind.value].effect);
+    fill(effects, banEffects(question).map((effect) => effect && h("li", effect)));
+  }
+  function forget() {
+    asked = "";
+    describe();
+  }
+  kind.onchange = match.onchange = forget;
+  value.oninput = () => {
+    if (/[*?]/.test(value.value)) match.value = "pattern";
+    forget();
+  };
+  describe();
+  return {
+    verb: "Ban", fields: [field("Kind", kind), field("Value", value), hint, !targets && field("Match", match), banFields(), effects],
+    async send({ values, call }) {
+      const who = { kind: values.kind, value: targets?.[values.kind] ?? values.value, pattern: values.match === "pattern" };
+      try {
+        return await call({ parameters: { confirm: String(asked === JSON.stringify(who)) }, body: { ...who, ...banTerms(values) } });
+      } catch (error) {
+        if (!(error instanceof RequestError) || error.status !== 428) throw error;
+        asked = JSON.stringify(who);
+        describe(error.details);
+        effects.append(h("li", h("b", "Nothing has changed yet. Press Ban again to confirm.")));
+        return null;
+      }
+    },
+  };
 }
 
-/**
- * Creates the button for a problem whose text recommends a ban. Returns nothing for other problems.
- * @param {string} kind @param {string} subject
- */
+/** @param {{ kind: string, value: string, can_change?: boolean }} ban */
+export function unbanButton({ kind, value, can_change: isPossible }) {
+  // Browsers remove the path segments `.` and `..`. A ban that ends at once replaces the existing one.
+  const request = /^\.\.?$/.test(value) ? { operation: "create_ban", body: { kind, value, seconds: 0 } }
+    : { operation: "delete_ban", parameters: { kind, value } };
+  return action({ ...request, label: "Unban", target: value, isPossible, done: () => `${shortened(value)} was unbanned.`,
+    ask: () => ({ effects: ["Matching clients can connect again at once, unless another ban applies to them."] }) });
+}
+
+/** Creates the button for a problem whose text recommends a ban. @param {string} kind @param {string} subject */
 export function banCauseButton(kind, subject) {
-  if (kind === "client_flooding") return button("Ban client", { client: subject });
+  if (kind === "client_flooding") return banButton("Ban client", { client: subject });
   // Clients of a Unix socket have no address.
-  return kind === "login_failures" && /[.:]/.test(subject) && button("Ban address", { address: subject });
+  return kind === "login_failures" && /[.:]/.test(subject) && banButton("Ban address", { address: subject });
 }
 
 /** A tenant cannot ban addresses, because other tenants may share them. @returns {typeof KINDS} */
@@ -87,9 +107,3 @@ function allowedKinds() {
   const { client, user } = KINDS;
   return { client: { ...client, example: ownPrefix() + client.example }, user: { ...user, example: `${user.example}@${caller.tenant}` } };
 }
-
-/** @param {string} label @param {Targets} targets @param {() => Promise<unknown>} [refresh] */
-const button = (label, targets, refresh) => h("button.danger.operates", { onclick: () => ban(targets, refresh) }, label);
-
-/** @param {string[]} missing */
-const pending = (missing) => (missing.length ? ` Not yet in effect on ${joinNames(missing)}.` : "");

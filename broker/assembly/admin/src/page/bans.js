@@ -1,54 +1,42 @@
 // @ts-check
 // Bans page: manual and automatic bans of all nodes.
 
-import { poll } from "./api.js";
-import { ban, KINDS, unban } from "./ban-dialogs.js";
-import { fill, h } from "./dom.js";
-import { heading, search } from "./parts.js";
-import { count, joinNames, moment, shortened, span } from "./words.js";
+import { KINDS, banButton, unbanButton } from "./ban-dialogs.js";
+import { h } from "./dom.js";
+import { searchField, table } from "./lists.js";
+import { view } from "./loading.js";
+import { heading } from "./parts.js";
+import { count, moment, shortened, span } from "./words.js";
 
-/**
- * @typedef {{ kind: string, value: string, reason: string, by: string | null, since_at: number, until_at: number | null, warning?: string }} Ban
- * @typedef {{ bans: Ban[], missing: string[] }} Bans
- */
+/** @typedef {{ kind: string, value: string, reason: string, by: string | null, since_at: number, until_at: number | null, warning?: string }} Ban */
 
-/** Maximum number of bans that are shown, and of characters in a reason. */
-const ROWS = 200, REASON_LENGTH = 200;
+/** Maximum number of bans that are shown, and of characters in a reason or filter. */
+const ROWS = 200, TEXT_LENGTH = 200;
 
 /** @param {AbortSignal} signal */
-export async function bans(signal) {
-  /** @type {Bans} */
-  let data;
-  const rows = h("tbody"), note = h("p"), text = /** @type {HTMLInputElement} */ (search("Search bans", show));
-  const update = poll(signal, 3, () => "bans", (/** @type {Bans} */ response) => {
-    data = response;
-    show();
-  });
+export function bans(signal) {
+  const search = searchField("Value, reason or author", () => list.draw());
+  const list = view(signal, { question: () => "bans", seconds: 3, show });
 
-  function show() {
-    const found = data.bans.filter(({ value, reason, by }) =>
-      [value, reason, by ?? "automatic"].join(" ").toLowerCase().includes(text.value.toLowerCase()));
+  /** @param {{ bans: Ban[] }} answer */
+  function show(answer) {
+    const found = answer.bans.filter(({ value, reason, by }) => search.matches(value, reason, by ?? "Automatic"));
     found.sort((one, other) => other.since_at - one.since_at || one.value.localeCompare(other.value));
-    const none = text.value ? `No ban matches "${text.value}".` : "No bans.";
-    fill(rows, found.slice(0, ROWS).map(row), !found.length && h("tr", h("td.nothing", { colspan: 5 }, none)));
-    fill(note, found.length > ROWS && `${ROWS} of ${count(found.length)} shown. Search to find the others. `,
-      data.missing.length > 0 && `No response from ${joinNames(data.missing)}.`);
+    return [table(".bans", ["Banned", "Reason", "Set by", "Ends", ""], found.slice(0, ROWS).map(row), search.text() ? "No matching bans." : "No bans."),
+      found.length > ROWS && h("p", `${ROWS} of ${count(found.length)} shown. Search to find the others.`)];
   }
-  /** @param {Ban} one */
-  function row(one) {
-    const { kind, value, reason, by, since_at: since, until_at: until, warning } = one;
-    return h("tr", { "data-id": kind + "/" + value },
-      h("td", h("code", shortened(value)), h("p", KINDS[kind]?.label ?? (kind === "filter" ? "Filter" : kind))),
-      h("td", shortened(reason, REASON_LENGTH), warning && h("p", h("strong", warning))),
-      h("td", { "data-label": "Set by" }, by ?? "Automatic", since > 0 && h("p", moment(since))),
-      h("td", { "data-label": "Ends" }, until === null ? "Never" : ["In " + span((until - Date.now()) / 1000), h("p", moment(until))]),
-      h("td.action", h("button.operates",
-        { "aria-label": "Unban " + shortened(value), "data-row": "", onclick: () => unban(one, update) }, "Unban")));
-  }
-  await update();
-  const head = h("tr", ["Banned", "Reason", "Set by", "Ends"].map((name) => h("th", name)), h("td"));
-  const add = h("button.main.operates", { onclick: () => ban(null, update) }, "Add ban");
-  return { body: [heading("Bans", "Client IDs, users, addresses and filters of clients that cannot connect", text, add),
-    h("p.reads", "Changing bans needs the role operate. Your token has the role read."),
-    h("table.bans", h("thead", head), rows), note] };
+  return { body: [heading("Bans", "Client IDs, users, addresses and filters of clients that cannot connect", search.node, banButton("Add ban")),
+    list.node] };
+}
+
+/** @param {Ban} ban */
+function row(ban) {
+  const { kind, value, reason, by, since_at: since, until_at: until, warning } = ban, unban = unbanButton(ban);
+  unban?.setAttribute("data-row", "");
+  return h("tr", { "data-id": kind + "/" + value },
+    h("td", h("code", shortened(value, TEXT_LENGTH)), h("p", KINDS[kind]?.label ?? "Filter")),
+    h("td", shortened(reason, TEXT_LENGTH), warning && h("p", h("strong", warning))),
+    h("td", { "data-label": "Set by" }, by ?? "Automatic", since > 0 && h("p", moment(since))),
+    h("td", { "data-label": "Ends" }, until === null ? "Never" : ["In " + span((until - Date.now()) / 1000), h("p", moment(until))]),
+    h("td.action", unban));
 }

@@ -1,11 +1,14 @@
 // Panel with the details of one client, and a live trace of its packets.
 
-import { follow, poll, post, query, remove } from "./api.js";
-import { banClientButton } from "./ban-dialogs.js";
-import { caller, mayOpen } from "./caller.js";
-import { fill, h, throttled } from "./dom.js";
-import { bar, confirmAction, facts, icon, notify, topicText } from "./parts.js";
-import { lastSeen } from "./presence.js";
+import { action } from "./actions.js";
+import { follow, get, query } from "./api.js";
+import { banButton } from "./ban-dialogs.js";
+import { caller, may } from "./caller.js";
+import { labelLists } from "./client-filter.js";
+import { h, throttled } from "./dom.js";
+import { view } from "./loading.js";
+import { bar, facts, icon, topicText } from "./parts.js";
+import { fetchState, lastSeen } from "./presence.js";
 import { byteRate, messageRate } from "./rates.js";
 import { bytes, clock, count, link, queueForecast, shortened, since, some, span, splitTenant, visibleName } from "./words.js";
 
@@ -23,126 +26,96 @@ const ROUTE_NOTE = /^(stored in|from) (queue|stream) [^;]*$/;
 /** Returns the address of the page with the refused logins and messages of a client. Logins lack a tenant's prefix. */
 export const refusalsLink = (id) => "#refused" + query({ client: caller.tenant ? splitTenant(id).local : id });
 
-/** Returns the API path of a client. Browsers remove the segments `.` and `..` from paths. */
-const clientPath = (id, parameters = {}) => (/^\.\.?$/.test(id) ? "client" + query({ id, ...parameters })
-  : "clients/" + encodeURIComponent(id) + query(parameters));
+/** Returns the API path of a client. Browsers would remove the IDs `.` and `..` from `clients/ID`. */
+const clientPath = (id) => "client" + query({ id });
 
-/** Creates the panel for a client. `changed` is called after the user disconnected the client or ended its session. */
-export function client(signal, changed) {
-  const node = h("aside.panel", { hidden: true, "aria-label": "Client" }), lines = h("ol.trace");
-  /**
-   * ID of the shown client, name of the node with its session, running packet trace (if any), and latest packets of the
-   * trace.
-   */
-  let id, nodeName, trace = null, packets = [];
-  let hasSession = false;
+/** Returns the content of the panel for one client. `signal` ends its updates and its trace. */
+export function clientPanel(signal, id) {
+  /** Running trace, if any, and its latest packets. */
+  let trace = null, packets = [];
+  const details = view(signal, { question: () => clientPath(id), seconds: 2, fetch: fetchDetails, show });
+  const redraw = throttled(details.draw);
 
-  const path = () => id && clientPath(id);
-  const update = poll(signal, 2, path, (one) => one.client_id === id && show(one), handleMissing);
-  const refresh = () => Promise.all([changed(), update()]);
-  function open(newId) {
-    stop();
-    id = newId;
-    node.hidden = !id;
-    node.replaceChildren();
-    return update();
-  }
-  function handleMissing({ status }) {
-    if (status === 404) showMissing(id);
-    return status === 404;
-  }
-  async function showMissing(wanted) {
-    hasSession = false;
-    const seen = await lastSeen(wanted, signal);
-    if (wanted !== id || hasSession) return;
-    fill(node, head(), seen || h("p", "No session has this client ID. The session may have ended, or the client was refused."),
-      h("a", { href: refusalsLink(id) }, "Search refused clients"));
-  }
-  function show(one) {
-    hasSession = true;
-    const isConnected = one.state !== "away", isRemoteSystem = typeof one.remote_connected === "boolean";
-    nodeName = one.node;
-    const state = isConnected ? [icon("on"), "Connected"] : [icon("away"), "Offline"];
-    const status = one.remote_connected === false
-      ? [icon("bad"), h("a", { href: "#bridges" }, "Remote system not connected")]
-      : [state, one.since_at > 0 && " for " + since(one.since_at)];
-    const [verb, act] = isConnected ? ["Disconnect", disconnect] : ["End session", endSession];
-    fill(node, head(), h("p", status, ", session on " + one.node),
-      h("div.tools", h("button", { onclick: toggle }, trace ? "Stop the trace" : "Trace"),
-        mayOpen("explain") && h("a.button", { href: explainLink(one) }, "Explain"),
-        one.when_full && one.queued_messages > 0 && h("button.operates", { onclick: purge }, "Purge queue"),
-        h("button.danger.operates", { onclick: act }, verb),
-        !isRemoteSystem && banClientButton(one, refresh)),
-      lines, clientFacts(one, isConnected), h("a", { href: refusalsLink(id) }, "Refused and dropped messages"),
-      lists(one));
-  }
-  const head = () => h("header", h("h2", shortened(id)),
-    h("a.close", { href: "#clients", "aria-label": "Close" }, "×"));
-
-  function toggle() {
-    if (trace) {
-      stop();
-      return update();
-    }
-    const controller = trace = new AbortController();
-    signal.addEventListener("abort", () => controller.abort());
-    draw();
-    update();
-    return follow(controller.signal, "trace" + query({ client: id, node: nodeName }), (data, event) => {
-      packets = [event === "missed" ? { missed: data.packets } : data, ...packets.slice(0, PACKETS - 1)];
-      draw();
+  const refusals = (text) => h("a", { href: refusalsLink(id) }, text);
+  function fetchDetails(path, ended) {
+    return get(path, ended).catch(async (error) => {
+      if (error.status !== 404) throw error;
+      return { lastState: await fetchState(id, ended) };
     });
   }
-  function stop() {
+  function show(one) {
+    if (!one.client_id) {
+      return [lastSeen(one.lastState) || h("p.nothing", "No session has this client ID. The session may have ended, or the client was refused."),
+        refusals("Search refused clients")];
+    }
+    const status = one.remote_connected === false ? [icon("bad"), h("a", { href: "#bridges" }, "Remote system not connected")]
+      : [one.connected ? [icon("on"), "Connected"] : [icon("away"), "Offline"], one.since_at > 0 && " for " + since(one.since_at)];
+    return [h("p", status, ", session on " + one.node),
+      h("div.tools", h("button", { onclick: () => toggleTrace(one.node) }, trace ? "Stop the trace" : "Trace"),
+        may("explain") && h("a.button", { href: explainLink(one) }, "Explain"), actions(one)),
+      trace && h("ol.trace", packets.length ? packets.map(line) : h("li", "Waiting for packets.")),
+      clientFacts(one), refusals("Refused and dropped messages"), labelLists(one), lists(one)];
+  }
+  async function toggleTrace(node) {
     trace?.abort();
-    trace = null;
+    const started = trace = trace ? null : new AbortController();
     packets = [];
-    draw();
+    details.draw();
+    if (!started) return;
+    try {
+      await follow(AbortSignal.any([signal, started.signal]), "trace" + query({ client: id, node }), (data, event) => {
+        packets = [event === "missed" ? { missed: data.packets } : data, ...packets.slice(0, PACKETS - 1)];
+        redraw();
+      });
+    } finally {
+      // A trace that has failed must not look like a silent client.
+      if (trace === started) trace = null;
+      redraw();
+    }
   }
-  const draw = throttled(() => fill(lines, packets.map(line),
-    trace && !packets.length && h("li", "Waiting for packets.")));
-
-  const disconnect = () => confirmAction(`Disconnect ${shortened(id)}?`, [
-    "MQTT 5 clients receive the reason. The client may reconnect immediately.",
-    "A persistent session keeps its subscriptions and queued messages.",
-  ], "Disconnect", () => drop({}, "was disconnected"));
-  const endSession = () => confirmAction(`End the session of ${shortened(id)}?`, [
-    "The client's subscriptions and queued messages are deleted.", "The client may reconnect and starts a new session.",
-  ], "End session", () => drop({ session: true }, "was disconnected and its session deleted"));
-  const purge = () => confirmAction(`Purge the queue of ${shortened(id)}?`, [
-    "The queued messages are deleted.", "The session keeps its subscriptions.",
-  ], "Purge", async () => {
-    const { purged } = await post("client/purge" + query({ id }));
-    notify(`${some(purged, "message")} deleted.`);
-    await refresh();
-  });
-  async function drop(parameters, what) {
-    await remove(clientPath(id, parameters));
-    notify(`${shortened(id)} ${what}.`);
-    await refresh();
-  }
-  return { node, open };
+  return [h("header", h("h2", shortened(id)), h("a.close", { href: "#clients", "aria-label": "Close" }, "×")), details.node];
 }
 
-function clientFacts(one, isConnected) {
+function actions(one) {
+  const { client_id: id, user } = one, address = one.address?.match(/^\[?([\da-f.:]+)(%\w+)?\]?:\d+$/)?.[1];
+  // The counts in the panel may be old.
+  const asking = (effects) => async () => ({ effects: effects(await get(clientPath(id))) });
+  const queued = (now) => some(now.queued_messages, "queued message");
+  const session = (now) => `${some(now.subscription_count, "subscription")} and ${queued(now)}`;
+  return [
+    action({ operation: "purge_client", label: "Purge queue", target: id, parameters: { id },
+      isPossible: Boolean(one.when_full) && one.queued_messages > 0, done: ({ purged }) => `${some(purged, "message")} deleted.`,
+      ask: asking((now) => [`Deletes ${queued(now)}.`, "The session keeps its subscriptions."]) }),
+    action({ operation: "disconnect_client_by_query", label: "Disconnect", target: id, parameters: { id }, look: "danger",
+      isPossible: one.connected, done: () => `${shortened(id)} was disconnected.`,
+      ask: asking((now) => [`The session ${now.persistent ? "keeps" : "ends, and loses"} ${session(now)}.`, "The client may reconnect at once."]) }),
+    action({ operation: "disconnect_client_by_query", label: "End session", target: id, parameters: { id, session: true }, look: "danger",
+      isPossible: !one.connected, done: () => `The session of ${shortened(id)} was deleted.`,
+      ask: asking((now) => [`Deletes ${session(now)}.`, now.connected && "The client has connected again, and is disconnected."]) }),
+    typeof one.remote_connected !== "boolean" && banButton("Ban", { client: id, user, address, device: address && `${id}@${address}` }),
+  ];
+}
+
+function clientFacts(one) {
   const level = (value, limit, format = count) => [limit > 0 && value > limit * 0.8 && icon("warn"), h("b", format(value)),
     limit > 0 && [" of " + format(limit), bar(value / limit)]];
   const dropped = [one.queue_full && icon("bad"), h("b", count(one.queue_dropped)),
     one.queue_dropped_at && h("small", `last ${since(one.queue_dropped_at)} ago`)];
   const expiry = one.session_expiry_seconds > 0 ? span(one.session_expiry_seconds) + " after disconnect"
-    : isConnected && one.inflight !== null ? "never" : null;
-  const traffic = (total, messages, bytes) => (total === null ? null : [
-    messages !== undefined && h("b", messages ? `${messageRate(messages)}, ${byteRate(bytes)}` : "0/s"),
-    h("small", count(total) + " in total")]);
+    : one.connected && one.inflight !== null ? "never" : null;
+  const traffic = (total, size, rate, sizeRate) => (total === null ? null : [
+    h("b", rate ? `${messageRate(rate)}, ${byteRate(sizeRate)}` : "0/s"),
+    h("small", `${some(total, "message")}${size ? ", " + bytes(size) : ""} in total`)]);
   return facts([
-    ["Received from client", traffic(one.received, one.received_per_second, one.received_bytes_per_second)],
-    ["Sent to client", traffic(one.sent, one.sent_per_second, one.sent_bytes_per_second)],
+    ["Received from client", traffic(one.received, one.received_bytes, one.received_per_second, one.received_bytes_per_second)],
+    ["Sent to client", traffic(one.sent, one.sent_bytes, one.sent_per_second, one.sent_bytes_per_second)],
     ["Queued", level(one.queued_messages, one.queue_limit < NO_COUNT_LIMIT ? one.queue_limit : null)],
     ["Queued bytes", level(one.queued_bytes, one.queue_limit_bytes, bytes)],
     ...queueForecast(one),
     [one.queue_full ? "Dropped, queue is full" : "Dropped", one.queue_full || one.queue_dropped ? dropped : null],
-    ["In flight", isConnected && one.inflight !== null ? level(one.inflight, one.inflight_limit) : null],
+    ["In flight", one.connected && one.inflight !== null ? level(one.inflight, one.inflight_limit) : null],
     ["User", shortened(one.user ?? "none", TEXT_LENGTH)], ["Address", one.address],
+    ["Password", one.uses_old_password ? [icon("warn"), "Old password"] : null],
     ["Protocol", one.version && `MQTT ${one.version}`], ["Listener", one.listener],
     ["Keep alive", one.keep_alive_seconds > 0 ? span(one.keep_alive_seconds) : null],
     ["Session expiry", one.persistent ? expiry : "on disconnect"],

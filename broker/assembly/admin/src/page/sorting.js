@@ -18,35 +18,21 @@ import { h } from "./dom.js";
  */
 
 /**
- * Creates a row of table headers. A click on a header updates `current` and calls `changed`. A second click reverses
- * the order.
+ * Creates a row of table headers. A click updates `current`, and a second one reverses the order.
  * @param {Column[]} columns
  * @param {Order} current
- * @param {() => unknown} changed
- * @returns {Element}
+ * @param {() => unknown} changed Draws the table again, with new headers.
  */
 export function sortableHeaders(columns, current, changed) {
-  const headers = columns.map(({ label, sort, classes = "", hint }) => h("th" + classes, { scope: "col", title: hint },
-    sort ? h("button.sort", { type: "button", onclick: () => choose(sort, classes.includes(".number")) }, label) : label));
-
-  /**
-   * @param {string} sort
-   * @param {boolean} isNumber
-   */
+  /** @param {string} sort @param {boolean} isNumber */
   function choose(sort, isNumber) {
     const descends = sort === current.sort ? current.order === "asc" : isNumber;
     current.sort = sort;
     current.order = descends ? "desc" : "asc";
-    mark();
     return changed();
   }
-  function mark() {
-    const direction = current.order === "asc" ? "ascending" : "descending";
-    headers.forEach((header, i) => {
-      if (columns[i].sort === current.sort) header.setAttribute("aria-sort", direction);
-      else header.removeAttribute("aria-sort");
-    });
-  }
-  mark();
-  return h("tr", headers);
+  const direction = current.order === "asc" ? "ascending" : "descending";
+  return h("tr", columns.map(({ label, sort, classes = "", hint }) =>
+    h("th" + classes, { scope: "col", title: hint, "aria-sort": sort === current.sort ? direction : null },
+      sort ? h("button.sort", { type: "button", onclick: () => choose(sort, classes.includes(".number")) }, label) : label)));
 }
