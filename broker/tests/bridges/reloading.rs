@@ -79,23 +79,26 @@ fn a_reload_with_an_invalid_bridge_changes_nothing() {
 }
 
 #[test]
-fn a_bridge_keeps_its_connection_until_a_valid_reload() {
+fn reconnecting_ignores_the_configuration_file_and_keeps_the_counters() {
     let far = Daemon::with("");
     let bridge = bridge(far.listener(0).port(), "", BOTH);
-    let mut near = Daemon::start(&format!("{LISTENER}{bridge}"));
+    let near = Daemon::start(&format!("{LISTENER}{bridge}"));
     near.expect_metric(CONNECTED, 1);
-    near.configure(&format!("unknown = 1\n{LISTENER}{bridge}"));
-    let reconnect = || near.http("POST", "/api/v1/bridges/cloud/reconnect", "").0;
-    assert_eq!(reconnect(), 422);
     let (mut here, mut there) = (near.client("here"), far.client("there"));
-    there.subscribe("#", Qos::AtLeastOnce);
+    there.subscribe("both/#", Qos::AtLeastOnce);
     here.publish("both/1", b"x", Qos::AtLeastOnce);
     there.expect_message("both/1", b"x");
-    let opened = far.metric("connections_opened_total");
-    reload(&mut near, &bridge);
-    far.expect_metric("connections_opened_total", opened + 1);
+    let sent = "bridge_messages_total{bridge=\"cloud\",direction=\"out\"}";
+    near.expect_metric(sent, 1);
+
+    near.configure(&format!("unknown = 1\n{LISTENER}{bridge}"));
+    let (status, body) = near.http("POST", "/api/v1/bridges/cloud/reconnect", "");
+    assert_eq!(status, 204, "{body}");
+    near.expect_metric("bridge_reconnects_total{bridge=\"cloud\"}", 1);
+    assert!(get(&near, "bridges")["bridges"][0]["last_success_at"].is_u64());
     here.publish("both/2", b"x", Qos::AtLeastOnce);
     there.expect_message("both/2", b"x");
+    near.expect_metric(sent, 2);
 }
 
 #[test]

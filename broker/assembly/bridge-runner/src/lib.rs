@@ -35,8 +35,8 @@ use tokio::time::sleep;
 
 pub use client_ids::ClientIds;
 pub use prepared::{BridgeError, PreparedSystem, prepare};
-pub use running::BridgeStats;
 use running::RunningSystem;
+pub use running::{BridgeStats, RestartError};
 use session::{SystemSession, has_other_partitioning, systems_with_sessions};
 pub use starting::StartingBridges;
 
@@ -265,18 +265,21 @@ impl Bridges {
         self.stopping.extend(all.map(RunningSystem::stop));
     }
 
-    /// Makes the next reload of the configuration restart a remote system. Returns whether it exists.
-    pub fn mark_for_restart(&mut self, name: &str) -> bool {
-        let mut exists = false;
-        for running in self
-            .running
-            .iter_mut()
-            .filter(|running| running.spec.name == name)
-        {
-            running.needs_restart = true;
-            exists = true;
+    /// Restarts all partitions of a remote system. They keep their settings and counters.
+    ///
+    /// # Errors
+    /// The system doesn't exist, or cannot start.
+    pub fn restart(&mut self, name: &str) -> Result<(), RestartError> {
+        let is_wanted = |running: &RunningSystem| running.spec.name == name;
+        if !self.running.iter().any(is_wanted) {
+            return Err(RestartError::Unknown(name.into()));
         }
-        exists
+        for running in &mut self.running {
+            if is_wanted(running) {
+                running.restart(self.placement.clone(), self.restart.clone())?;
+            }
+        }
+        Ok(())
     }
 
     /// Asks a remote system to skip the message that blocks it. Returns `None` if it doesn't run on this node.

@@ -76,7 +76,7 @@ impl Runner {
             if !is_claimed {
                 return Ok(());
             }
-            *self.status.lock() = Some(system.status());
+            self.show_status_of(&mut system);
             let pending_id = tokio::select! {
                 pending_id = self.choose_remote_client_id(placement, &session) => pending_id,
                 _ = &mut stopped => return Ok(()),
@@ -106,6 +106,15 @@ impl Runner {
                 .prepare(self.mapper.clone())
                 .map_err(|error| error.to_string())?;
         }
+    }
+
+    /// Replaces the status by that of `system`, which continues the counters of the previous run on this node.
+    fn show_status_of(&self, system: &mut RemoteSystem) {
+        let mut status = self.status.lock();
+        if let Some(earlier) = status.as_deref() {
+            system.keep_counts_of(earlier);
+        }
+        *status = Some(system.status());
     }
 
     /// Gives a bridge without `remote_clientid` its client ID. Returns the ID if this process has to store it later.
@@ -150,6 +159,7 @@ impl Runner {
             }
             if !is_on_standby {
                 is_on_standby = true;
+                *self.status.lock() = None;
                 tracing::info!(
                     client_id,
                     "bridge is on standby on this node, which checks every second whether it may take over; this is normal if \

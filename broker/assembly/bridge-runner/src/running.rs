@@ -1,11 +1,12 @@
 //! Running remote systems, each on its own thread.
 
-use std::sync::Arc;
+use std::mem::replace;
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use dunlin_auth::ManagedAccess;
-use dunlin_bridge::{LocalBroker, SkipOutcome, StatusSnapshot};
+use dunlin_bridge::{LocalBroker, RemoteSystem, SettingsError, SkipOutcome, StatusSnapshot};
 use dunlin_config::Config;
 use dunlin_router::Partition;
 use tokio::runtime::Builder;
@@ -49,6 +50,17 @@ impl BridgeStats {
     }
 }
 
+/// Reason why a remote system was not restarted.
+#[derive(Debug, thiserror::Error)]
+pub enum RestartError {
+    #[error("no bridge, webhook or connector is called {0}")]
+    Unknown(String),
+    #[error(transparent)]
+    Settings(#[from] SettingsError),
+    #[error("cannot start a thread: {0}")]
+    Thread(#[from] std::io::Error),
+}
+
 /// A remote system that was started on this node. Dropping it stops the remote system.
 pub struct RunningSystem {
     pub spec: SystemSpec,
@@ -56,10 +68,8 @@ pub struct RunningSystem {
     session: Arc<SystemSession>,
     runner: Arc<Runner>,
     thread: JoinHandle<()>,
-    /// Whether the next reload of the configuration restarts the remote system, even if its settings are unchanged.
-    pub needs_restart: bool,
     /// Stops the remote system when dropped.
-    _stop: oneshot::Sender<()>,
+    stop_signal: oneshot::Sender<()>,
 }
 
 impl RunningSystem {
@@ -86,54 +96,57 @@ impl RunningSystem {
         } = instance;
         let subscribed = session.subscribed_signal();
         let session = Arc::new(session);
-        let (stop, stopped) = oneshot::channel::<()>();
         let runner = Arc::new(Runner::new(&spec, mapper, client_ids));
-        let name = spec.session_name();
-        let thread = std::thread::Builder::new().name("bridge".into()).spawn({
-            let runner = runner.clone();
-            let session = session.clone();
-            move || {
-                // Wait for the previous instance of the remote system to end, because both use the same session.
-                let _ = earlier.map(JoinHandle::join);
-                let run = runner.run(system, session.clone(), &*placement, stopped);
-                let ended = match Builder::new_current_thread().enable_all().build() {
-                    Ok(runtime) => {
-                        runtime.spawn(release_memory(session.clone()));
-                        runtime.block_on(run)
-                    }
-                    Err(error) => Err(error.to_string()),
-                };
-                session.stop_delaying_startup();
-                placement.unpin_bridge_session(session.client_id());
-                if runner.has_wrong_partition() {
-                    restart.notify_one();
-                }
-                if let Err(error) = ended {
-                    tracing::warn!(
-                        bridge = name,
-                        error,
-                        "bridge failed and stopped, and forwards nothing until it is restarted; its session and queue \
-                         are kept: fix the cause in the field `error`, and reload the configuration"
-                    );
-                }
-            }
-        })?;
+        let (thread, stop_signal) = spawn(
+            spec.session_name(),
+            system,
+            runner.clone(),
+            session.clone(),
+            move || earlier,
+            placement,
+            restart,
+        )?;
         let running = RunningSystem {
             spec,
             connector,
             session,
             runner,
             thread,
-            needs_restart: false,
-            _stop: stop,
+            stop_signal,
         };
         Ok((running, subscribed))
+    }
+
+    /// Stops the remote system, and starts it again with the same settings and counters.
+    ///
+    /// # Errors
+    /// Its files have become invalid, or the thread cannot be started. The system then continues unchanged.
+    pub fn restart(
+        &mut self,
+        placement: Arc<dyn BridgePlacement>,
+        restart: Arc<Notify>,
+    ) -> Result<(), RestartError> {
+        let system = self.spec.settings.prepare(self.runner.mapper.clone())?;
+        let (hand_over, earlier) = mpsc::channel();
+        let (thread, stop_signal) = spawn(
+            self.spec.session_name(),
+            system,
+            self.runner.clone(),
+            self.session.clone(),
+            move || earlier.recv().ok(),
+            placement,
+            restart,
+        )?;
+        drop(replace(&mut self.stop_signal, stop_signal));
+        // The new thread waits for this message, so sending cannot fail.
+        let _ = hand_over.send(replace(&mut self.thread, thread));
+        Ok(())
     }
 
     /// Whether the remote system can continue after a reload of the configuration, instead of being replaced by `next`.
     pub fn can_continue_as(&self, next: &SystemInstance) -> bool {
         let has_ended = self.thread.is_finished() || self.runner.has_wrong_partition();
-        !self.needs_restart && !has_ended && self.spec == next.spec
+        !has_ended && self.spec == next.spec
     }
 
     /// Applies a new configuration that doesn't require a restart.
@@ -182,6 +195,46 @@ impl RunningSystem {
             status,
         })
     }
+}
+
+/// Runs `system` on a new thread, after the thread that `earlier` returns has ended. Dropping the sender stops the system.
+fn spawn(
+    name: String,
+    system: RemoteSystem,
+    runner: Arc<Runner>,
+    session: Arc<SystemSession>,
+    earlier: impl FnOnce() -> Option<JoinHandle<()>> + Send + 'static,
+    placement: Arc<dyn BridgePlacement>,
+    restart: Arc<Notify>,
+) -> std::io::Result<(JoinHandle<()>, oneshot::Sender<()>)> {
+    let (stop, stopped) = oneshot::channel();
+    let run = move || {
+        // Wait for the previous instance of the remote system to end, because both use the same session.
+        let _ = earlier().map(JoinHandle::join);
+        let run = runner.run(system, session.clone(), &*placement, stopped);
+        let ended = match Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                runtime.spawn(release_memory(session.clone()));
+                runtime.block_on(run)
+            }
+            Err(error) => Err(error.to_string()),
+        };
+        session.stop_delaying_startup();
+        placement.unpin_bridge_session(session.client_id());
+        if runner.has_wrong_partition() {
+            restart.notify_one();
+        }
+        if let Err(error) = ended {
+            tracing::warn!(
+                bridge = name,
+                error,
+                "bridge failed and stopped, and forwards nothing until it is restarted; its session and queue \
+                 are kept: fix the cause in the field `error`, and reload the configuration"
+            );
+        }
+    };
+    let thread = std::thread::Builder::new().name("bridge".into());
+    Ok((thread.spawn(run)?, stop))
 }
 
 /// Returns the unused memory of this thread while memory is short. No other thread can do that.

@@ -77,11 +77,12 @@ impl PartialEq for dyn SystemSettings {
 
 type Run = Pin<Box<dyn Future<Output = Result<(), GaveUp>>>>;
 type Stop = Pin<Box<dyn Future<Output = ()>>>;
+type Start = Box<dyn FnOnce(Arc<SystemStatus>, Arc<dyn LocalBroker>, Stop) -> Run + Send>;
 
 /// A configured remote system that is ready to run.
 pub struct RemoteSystem {
     status: Arc<SystemStatus>,
-    run: Box<dyn FnOnce(Arc<dyn LocalBroker>, Stop) -> Run + Send>,
+    run: Start,
 }
 
 impl RemoteSystem {
@@ -92,10 +93,9 @@ impl RemoteSystem {
         dead_letter_topic: Option<String>,
         start: impl FnOnce(Context) -> T + Send + 'static,
     ) -> Self {
-        let status = Arc::<SystemStatus>::default();
         RemoteSystem {
-            status: status.clone(),
-            run: Box::new(|broker, stop| {
+            status: Arc::default(),
+            run: Box::new(|status, broker, stop| {
                 let clock = Clock::start();
                 let task = start(Context {
                     id,
@@ -115,6 +115,11 @@ impl RemoteSystem {
         Arc::clone(&self.status)
     }
 
+    /// Continues the counters of a run that has ended. Call this before [`RemoteSystem::status`].
+    pub fn keep_counts_of(&mut self, earlier: &SystemStatus) {
+        self.status = Arc::new(earlier.for_next_run());
+    }
+
     /// Runs the remote system until `stop` completes, then waits up to 5 s for answers to the messages in flight.
     /// Lost connections are opened again.
     ///
@@ -127,6 +132,6 @@ impl RemoteSystem {
         broker: Arc<dyn LocalBroker>,
         stop: impl Future<Output = ()> + 'static,
     ) -> Result<(), GaveUp> {
-        (self.run)(broker, Box::pin(stop)).await
+        (self.run)(self.status, broker, Box::pin(stop)).await
     }
 }

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use dunlin_api::ErrorCode;
 use dunlin_api::bridges::{self as api, Bridge, Bridges, Skipped, Traffic};
 use dunlin_bridge::{BlockingMessage, SkipOutcome, TrafficSnapshot};
+use dunlin_bridge_runner::RestartError;
 use dunlin_time::ClockReading;
 use tokio::time::timeout;
 
@@ -11,7 +13,7 @@ use super::bridge_partitions::merge_partitions;
 use crate::bridge_state::{self, BridgeState};
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
-use crate::peers::replies::NodeReplies;
+use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::queue_state::finite_limit;
 use crate::route::NoContent;
 
@@ -71,11 +73,32 @@ fn message(message: BlockingMessage) -> api::BlockingMessage {
 
 pub async fn reconnect(call: &Call) -> Answer<NoContent> {
     let name = call.text("name").unwrap_or_default();
-    if !call.admin.bridges.borrow_mut().mark_for_restart(name) {
-        return Err(reply::not_found(&format!("no bridge is called {name}")));
+    let Err(error) = call.admin.bridges.borrow_mut().restart(name) else {
+        return Ok(NoContent);
+    };
+    let code = match error {
+        RestartError::Unknown(_) => ErrorCode::NotFound,
+        RestartError::Settings(_) => ErrorCode::InvalidSettings,
+        RestartError::Thread(_) => ErrorCode::Unavailable,
+    };
+    Err(reply::error(code, &error.to_string()))
+}
+
+/// Combines the results of restarting a remote system or plugin. A success on one node doesn't hide a failure on another.
+pub fn merge_restarts(answers: NodeReplies) -> Answer<NoContent> {
+    let is_success = |reply: &NodeReply| reply.status.is_success();
+    let has_failed = |reply: &&NodeReply| {
+        !is_success(reply) && !matches!(reply.code(), ErrorCode::NotFound | ErrorCode::Starting)
+    };
+    if let Some(failed) = answers.replies.iter().find(has_failed) {
+        let error = failed.error().unwrap_or_else(|| "refused".into());
+        let what = format!("failed on {}: {error}", failed.node);
+        return Err(reply::error(failed.code(), &what));
     }
-    call.admin.config.reload().await?;
-    Ok(NoContent)
+    if answers.replies.iter().any(is_success) {
+        return Ok(NoContent);
+    }
+    Err(answers.first_success())
 }
 
 pub async fn list(call: &Call) -> Answer<Bridges> {
@@ -152,5 +175,34 @@ fn traffic_for_api(traffic: &TrafficSnapshot) -> Traffic {
         skipped: traffic.skipped,
         dead_letters: traffic.dead_letters,
         filtered: traffic.filtered,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::StatusCode;
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn a_restart_fails_if_it_fails_on_any_node() {
+        for (statuses, expected) in [
+            ([404, 204], None),
+            ([204, 422], Some(422)),
+            ([404, 404], Some(404)),
+        ] {
+            let replies = statuses.map(|status| NodeReply {
+                node: "a".into(),
+                status: StatusCode::from_u16(status).expect("a status"),
+                value: Value::Null,
+            });
+            let merged = merge_restarts(NodeReplies {
+                replies: replies.into(),
+                missing: Vec::new(),
+                limit: 1,
+            });
+            assert_eq!(merged.err().map(|reply| reply.status().as_u16()), expected);
+        }
     }
 }

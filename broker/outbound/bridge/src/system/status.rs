@@ -127,6 +127,22 @@ impl SystemStatus {
         }
     }
 
+    /// Returns a status with the same counters, but without connections, errors and messages in flight.
+    pub(super) fn for_next_run(&self) -> Self {
+        let links = self.links.lock();
+        SystemStatus {
+            links: Mutex::new(StatusSnapshot {
+                reconnects: links.reconnects,
+                last_skipped: links.last_skipped.clone(),
+                ..StatusSnapshot::default()
+            }),
+            was_connected: self.was_connected.load(Ordering::Relaxed).into(),
+            outgoing: self.outgoing.clone(),
+            incoming: self.incoming.clone(),
+            ..SystemStatus::default()
+        }
+    }
+
     /// Asks the running system to skip the message that blocks it. If a batch has failed, the system first sends its
     /// parts separately to find that message. Dropping the receiver doesn't cancel the request.
     pub fn request_skip(&self) -> oneshot::Receiver<SkipOutcome> {
@@ -289,6 +305,19 @@ fn add(counter: &AtomicU64, n: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_next_run_keeps_the_counters_but_not_the_error() {
+        let status = SystemStatus::default();
+        status.outgoing().count_delivered(1);
+        status.outgoing().count_dropped();
+        status.record_last_delivery_time(WallTime(7));
+        status.set_error("refused".into());
+        let next = status.for_next_run().snapshot();
+        assert_eq!(next.outgoing.dropped, 1);
+        assert_eq!(next.outgoing.last_delivered, Some(WallTime(7)));
+        assert_eq!(next.last_error, None);
+    }
 
     #[test]
     fn only_recoveries_count_as_reconnects() {
