@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dunlin_admin::{Admin, exchange_conditions};
+use dunlin_admin::{Admin, ReloadReply, ReloadRequest, exchange_conditions};
 use dunlin_bridge_runner::Bridges;
 use dunlin_config::ConfigRequest;
 use dunlin_data_dir::storage::clock;
@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::file_watch::{FileWatch, until_valid};
 use crate::housekeeping;
 use crate::parent::Parent;
-use crate::reload::{Trigger, apply_managed_settings, reload};
+use crate::reload::{Trigger, apply_managed_settings, reload, reload_plugins};
 use crate::shutdown::shut_down;
 
 /// Time after which managed settings that could not be applied are tried again.
@@ -26,6 +26,8 @@ const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 enum Event {
     /// Reload the configuration.
     Reload(Trigger),
+    /// Load the marked plugins again.
+    ReloadPlugins(ReloadReply),
     /// Apply the newest managed settings.
     SettingsChanged,
     /// Shut down the broker.
@@ -97,6 +99,10 @@ pub async fn run(
                 }
                 is_invalid = !is_accepted && !was_valid;
             }
+            Event::ReloadPlugins(reply) => tokio::select! {
+                () = reload_plugins(&mut broker, reply) => {}
+                () = signals.wait_for_stop() => break Ok(()),
+            },
             Event::SettingsChanged => {
                 tokio::select! {
                     () = apply_managed_settings(&mut broker) => {}
@@ -167,7 +173,10 @@ async fn next_event(
         () = sleep(SETTINGS_RETRY_INTERVAL), if !applies_settings && has_failed_reload => Event::Reload(Trigger::Internal),
         error = cluster.wait_until_removed() => Event::Removed(error),
         Some(()) = failback => Event::Stop,
-        Some(reply) = broker.reloads.recv() => Event::Reload(Trigger::Request(reply)),
+        Some(request) = broker.reloads.recv() => match request {
+            ReloadRequest::Configuration(reply) => Event::Reload(Trigger::Request(reply)),
+            ReloadRequest::Plugins(reply) => Event::ReloadPlugins(reply),
+        },
         never = housekeeping::watch_memory(router, config, restored, dispatch) => match never {},
         () = Bridges::wait_for_restart(bridges) => Event::Reload(Trigger::Internal),
         never = Bridges::end_orphaned_sessions(bridges, &broker.loaded) => match never {},

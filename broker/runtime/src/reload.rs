@@ -1,6 +1,6 @@
 //! Reloads the configuration on SIGHUP, on request of the API, and when one of its files or a managed setting changes.
 
-use dunlin_admin::{Admin, ReloadError, ReloadRequest, Reloaded};
+use dunlin_admin::{Admin, ReloadError, ReloadReply, Reloaded};
 use dunlin_config::managed::ManagedSettings;
 use dunlin_config::wiring::configure_tenants;
 use dunlin_config::{AcceptedConfig, LoadedConfig};
@@ -19,7 +19,7 @@ use crate::fallback;
 /// Cause of a reload.
 pub enum Trigger {
     /// Request of the API, whose sender gets the result.
-    Request(ReloadRequest),
+    Request(ReloadReply),
     Signal,
     ChangedFile,
     /// The broker restarts a bridge, or repeats a failed reload.
@@ -101,6 +101,20 @@ pub async fn apply_managed_settings(broker: &mut Broker) {
             progress.set_failed(&wanted, error);
         }
     }
+}
+
+/// Loads the marked plugins again, with the configuration that is in effect. Replies when they apply to all sessions.
+pub async fn reload_plugins(broker: &mut Broker, reply: ReloadReply) {
+    let local = broker.loaded.local().clone();
+    let settings = broker.loaded.managed.clone();
+    let outcome = switch_to(broker, &local, &settings).await;
+    let outcome = outcome.map_err(|error| ReloadError::Refused(error.to_string()));
+    let review = broker.admin.listeners.borrow().access_change_completion();
+    spawn_local(async move {
+        review.wait().await;
+        // Sending fails if the requester has disconnected.
+        let _ = reply.send(outcome);
+    });
 }
 
 /// Puts a configuration into effect, together with managed settings.

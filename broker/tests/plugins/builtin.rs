@@ -96,3 +96,17 @@ fn errors_name_the_right_path() {
         }
     }
 }
+
+#[test]
+fn reloading_a_plugin_ignores_the_configuration_file_and_keeps_the_counters() {
+    let configuration = crate::acl(crate::RULES);
+    let daemon = Daemon::start(&configuration);
+    crate::outcome(&mut daemon.client("pump"), "devices/pump/flow");
+    let calls = || dunlin_testkit::managed::get(&daemon, "plugins")["plugins"][0]["calls"].as_u64();
+    let before = calls();
+    assert!(before > Some(0));
+    daemon.configure(&format!("unknown = 1\n{configuration}"));
+    let (status, body) = daemon.http("POST", "/api/v1/plugins/acl-pattern/reload", "");
+    assert_eq!(status, 204, "{body}");
+    assert!(calls() >= before);
+}

@@ -20,7 +20,7 @@ pub mod trends;
 pub(crate) mod waiting_requests;
 
 pub use broker::Admin;
-pub use config::{ActiveConfig, ReloadError, ReloadRequest};
+pub use config::{ActiveConfig, ReloadError, ReloadReply, ReloadRequest};
 pub use live_stats::{Counts, Flood, LiveStats};
 pub use mqtt::MqttEndpoint;
 pub use reader_counts::ReaderCounts;

@@ -70,7 +70,7 @@ pub use api::table::openapi;
 pub use audit::close_audit_trail;
 pub use cluster::condition::exchange_conditions;
 pub use context::{
-    ActiveConfig, Admin, AdminTls, AdminTokens, LiveStats, MqttEndpoint, ReloadError,
+    ActiveConfig, Admin, AdminTls, AdminTokens, LiveStats, MqttEndpoint, ReloadError, ReloadReply,
     ReloadRequest, Reloaded, WaitingRequests,
 };
 pub use server::connections::{listen, serve_node};

@@ -113,13 +113,14 @@ impl Listeners {
         &mut self,
         config: &Config,
         staged: StagedListeners,
-        plugins: Plugins,
+        mut plugins: Plugins,
         files: AccessFiles,
     ) -> Result<(), ListenerError> {
         let contexts = staged.contexts();
         self.closed.retain(|closed| closed.connections() > 0);
         let needs_review = self.generation > 0 && !self.has_same_access(&staged);
         let opened = self.replace_running(staged)?;
+        plugins.keep_counts_of(&self.plugins);
         (self.plugins, self.files) = (plugins, files);
         self.update_access_of_removed_listeners(config);
         self.update_revocation_lists();

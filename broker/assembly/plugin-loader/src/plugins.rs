@@ -6,6 +6,7 @@
 mod builtin;
 mod code_cache;
 mod connector;
+mod counts;
 mod digest;
 mod error;
 mod loaded;

@@ -36,9 +36,16 @@ pub struct ActiveConfig {
     pub(crate) changing: Mutex<()>,
 }
 
-/// Request to reload the configuration. The main loop answers with the changed keys, or with the error that prevented
-/// the reload.
-pub type ReloadRequest = oneshot::Sender<Result<Reloaded, ReloadError>>;
+/// Request to the main loop.
+pub enum ReloadRequest {
+    /// Read and apply the configuration file.
+    Configuration(ReloadReply),
+    /// Load the marked plugins again, with the configuration that is in effect.
+    Plugins(ReloadReply),
+}
+
+/// Sender for the changed keys, or for the error that prevented a reload.
+pub type ReloadReply = oneshot::Sender<Result<Reloaded, ReloadError>>;
 
 /// Reason why the configuration was not reloaded.
 #[derive(Debug, thiserror::Error)]
@@ -142,13 +149,18 @@ impl ActiveConfig {
         }));
     }
 
-    /// Asks the main loop to reload the configuration, and returns the changed keys.
+    /// Asks the main loop for a kind of [`ReloadRequest`], and returns the changed keys.
     ///
     /// # Errors
     /// The configuration is invalid, the broker is stopping, or too many reloads are pending.
-    pub async fn reload(&self) -> Result<Reloaded, ReloadError> {
+    pub async fn reload(
+        &self,
+        kind: fn(ReloadReply) -> ReloadRequest,
+    ) -> Result<Reloaded, ReloadError> {
         let (sender, outcome) = oneshot::channel();
-        self.reloads.try_send(sender).or(Err(ReloadError::Busy))?;
+        self.reloads
+            .try_send(kind(sender))
+            .or(Err(ReloadError::Busy))?;
         outcome.await.unwrap_or(Err(ReloadError::Stopping))
     }
 }

@@ -5,6 +5,7 @@ pub mod shadows;
 use dunlin_api::operations::{Plugin, Plugins};
 
 use crate::call::Call;
+use crate::context::ReloadRequest;
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::NodeReplies;
 use crate::route::NoContent;
@@ -14,7 +15,7 @@ pub async fn reload(call: &Call) -> Answer<NoContent> {
     if !admin.listeners.borrow().plugins().mark_for_reload(name) {
         return Err(reply::not_found(&format!("no plugin is called {name}")));
     }
-    admin.config.reload().await?;
+    admin.config.reload(ReloadRequest::Plugins).await?;
     Ok(NoContent)
 }
 

@@ -4,12 +4,17 @@ use dunlin_api::operations::{NodeReloaded, Reloaded};
 use hyper::StatusCode;
 
 use crate::call::Call;
-use crate::context::{self, ReloadError};
+use crate::context::{self, ReloadError, ReloadRequest};
 use crate::http::reply::{self, Answer};
 use crate::peers::replies::NodeReplies;
 
 pub async fn reload(call: &Call) -> Answer<NodeReloaded> {
-    Ok(describe(call, call.admin.config.reload().await?))
+    let reloaded = call
+        .admin
+        .config
+        .reload(ReloadRequest::Configuration)
+        .await?;
+    Ok(describe(call, reloaded))
 }
 
 pub async fn check(call: &Call) -> Answer<NodeReloaded> {

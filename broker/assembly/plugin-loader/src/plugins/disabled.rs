@@ -102,6 +102,8 @@ impl Plugins {
         false
     }
 
+    pub fn keep_counts_of(&mut self, _: &Plugins) {}
+
     pub fn shadow_reports(&self, _: &str) -> Vec<ShadowReport> {
         Vec::new()
     }

@@ -15,12 +15,14 @@ use dunlin_config::{Config, ListenerConfig, LoadedConfig, PluginSchemas, StoreKi
 use dunlin_managed::uploads::Uploads;
 use dunlin_plugins::{
     ConnectorDirection, Host, HostSettings, MetricValue, Plugin, PluginClass, PluginSettings,
+    PluginStatus,
 };
 use dunlin_router::{Dispatch, Router};
 use tokio::task::spawn_local;
 
 use super::code_cache;
 use super::connector::PluginConnector;
+use super::counts;
 use super::digest::file_digest;
 use super::error::PluginError;
 use super::mapper::PluginMapper;
@@ -75,6 +77,18 @@ struct LoadedPlugin {
     /// Whether the next reload of the configuration loads the plugin again, even if its file and settings are
     /// unchanged.
     needs_reload: Arc<AtomicBool>,
+    /// Last status of the copy that this one has replaced because of `needs_reload`.
+    earlier: Option<PluginStatus>,
+}
+
+impl LoadedPlugin {
+    fn status(&self) -> PluginStatus {
+        let mut status = self.plugin.status();
+        if let Some(earlier) = &self.earlier {
+            counts::add(&mut status, earlier);
+        }
+        status
+    }
 }
 
 impl Plugins {
@@ -265,6 +279,7 @@ impl Plugins {
             connector: None,
             shadow: None,
             needs_reload: Arc::default(),
+            earlier: None,
         })
     }
 
@@ -402,6 +417,22 @@ impl Plugins {
             .is_some()
     }
 
+    /// Continues the counters of the marked plugins in `replaced`, unless their code has changed. Call this at the moment
+    /// of the replacement, so that no counter ever falls.
+    pub fn keep_counts_of(&mut self, replaced: &Plugins) {
+        for loaded in &mut self.loaded {
+            let is_predecessor = |old: &&LoadedPlugin| {
+                old.name == loaded.name
+                    && old.needs_reload.load(Ordering::Relaxed)
+                    && !Arc::ptr_eq(&old.needs_reload, &loaded.needs_reload)
+            };
+            if let Some(old) = replaced.loaded.iter().find(is_predecessor) {
+                let sha256 = loaded.plugin.status().sha256;
+                loaded.earlier = Some(old.status()).filter(|status| status.sha256 == sha256);
+            }
+        }
+    }
+
     /// Returns the results of the shadow plugins. `node` is the name of this node.
     pub fn shadow_reports(&self, node: &str) -> Vec<ShadowReport> {
         let shadows = self
@@ -484,21 +515,14 @@ fn start_shadows(loaded: &mut [LoadedPlugin], config: &Config) -> Result<(), Plu
     Ok(())
 }
 
-fn stats_of(
-    LoadedPlugin {
-        name,
-        plugin,
-        settings,
-        ..
-    }: &LoadedPlugin,
-) -> PluginStats {
-    let status = plugin.status();
+fn stats_of(loaded: &LoadedPlugin) -> PluginStats {
+    let status = loaded.status();
     let faults = status.faults.iter();
     let numbers = status.metrics.into_iter();
     PluginStats {
-        name: name.clone(),
+        name: loaded.name.clone(),
         class: status.class.as_str(),
-        is_shadow: settings.is_shadow,
+        is_shadow: loaded.settings.is_shadow,
         version: status.version,
         sha256: HEXLOWER.encode(&status.sha256),
         breaker: status.breaker_state.into(),
