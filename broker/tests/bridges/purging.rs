@@ -102,4 +102,6 @@ fn a_message_that_a_bridge_has_taken_has_an_age_and_can_be_purged() {
     );
     WAIT.matching(|| state(&daemon), |it| it["queue_age_seconds"].is_null());
     assert_eq!(state(&daemon)["queued_messages"], 0);
+    let error = state(&daemon)["last_error"].to_string();
+    assert!(!error.contains("purging"), "{error}");
 }

@@ -10,9 +10,6 @@ use crate::batches::protocol::Outcome;
 /// Maximum delay before a retry that the web server can request with the header Retry-After.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 
-/// Error text for a request that has exceeded the setting `timeout`.
-const TIMEOUT: &str = "timeout: global";
-
 /// Interprets a status code and the header Retry-After (RFC 9110, sections 15 and 10.2.3). A date in Retry-After is
 /// ignored, so that the default delay applies. `url_or_headers_depend_on_message` is set if the URL or the headers
 /// depend on the message.
@@ -53,14 +50,13 @@ pub(crate) fn interpret(
 /// Returns the outcome of a request that the HTTP client could not complete.
 pub(crate) fn failed(error: &Error) -> Outcome {
     match error {
-        Error::Tunnel(error) => {
-            let text = error.to_string();
-            Outcome::Unreachable(text.replace("(timed out)", &format!("({TIMEOUT})")))
-        }
+        Error::Tunnel(error) => Outcome::Unreachable(error.to_string()),
         Error::Connect(_) | Error::Handshake(_) | Error::NoTls => {
             Outcome::Unreachable(format!("io: {error}"))
         }
-        Error::TimedOutBeforeSending => Outcome::Unreachable(TIMEOUT.into()),
+        Error::TimedOutBeforeSending => {
+            Outcome::Unreachable("no connection within the webhook's timeout".into())
+        }
         Error::Io(error) => {
             let text = format!("io: {error}");
             match error.kind() {
@@ -70,7 +66,7 @@ pub(crate) fn failed(error: &Error) -> Outcome {
                 _ => no_response(text),
             }
         }
-        Error::TimedOut => no_response(TIMEOUT.into()),
+        Error::TimedOut => no_response("no response within the webhook's timeout".into()),
         Error::Invalid(text) => no_response(text.clone()),
         error => no_response(format!("io: {error}")),
     }

@@ -224,7 +224,7 @@ fn a_request_to_a_hanging_server_times_out() {
     assert!(requests[1].at - requests[0].at >= Duration::from_millis(290));
     assert_eq!(requests[0].key(), requests[1].key());
     let error = running.wait_for_error();
-    assert!(error.contains("timeout"), "{error}");
+    assert!(error.contains("within the webhook's timeout"), "{error}");
     running.stop().expect("no error");
 }
 
