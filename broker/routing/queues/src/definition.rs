@@ -216,6 +216,17 @@ impl Definition {
             .map(|partition| self.id.with_partition(partition))
     }
 
+    /// Returns the reasons why the settings probably don't work as intended.
+    pub fn warnings(&self) -> Vec<String> {
+        self.topic_warnings().chain(self.key_warning()).collect()
+    }
+
+    /// Returns a warning for each topic filter that is valid, but looks like a typing error.
+    pub fn topic_warnings(&self) -> impl Iterator<Item = String> {
+        let topics = self.topics.iter();
+        topics.filter_map(|topic| topic_warning(topic.as_str()))
+    }
+
     /// Returns a warning if the key puts all messages into one partition.
     pub fn key_warning(&self) -> Option<String> {
         let key = self
@@ -308,9 +319,39 @@ impl Default for QueueSettings {
     }
 }
 
+fn topic_warning(filter: &str) -> Option<String> {
+    let problem = if filter.contains(',') {
+        "a comma; list each filter separately"
+    } else if filter.split('/').any(|level| level.trim() != level) {
+        "the same spaces around their levels; remove the spaces"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "the filter {filter:?} only matches topics with {problem} unless that is intended"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn filters_that_look_like_typing_errors_get_a_warning() {
+        for filter in [
+            "orders/new ",
+            " ",
+            "a/b, c/d",
+            "a,b",
+            "$tenant/acme/ a",
+            "a\u{a0}",
+        ] {
+            assert!(topic_warning(filter).is_some(), "{filter:?}");
+        }
+        for filter in ["orders/#", "home/living room/+", "a//b/"] {
+            assert_eq!(topic_warning(filter), None);
+        }
+    }
 
     #[test]
     fn the_dead_letters_of_a_remote_system_never_belong_to_a_queue() {

@@ -160,3 +160,14 @@ fn a_stream_that_has_kept_messages_is_not_reported_as_created() {
         &["declared again with 1 stored message"],
     );
 }
+
+#[test]
+fn a_mistyped_filter_gets_a_warning() {
+    let daemon = Daemon::with("");
+    let settings = json!({ "topics": ["orders/new ", "a/b, c/d"] });
+    let warning = succeed(&daemon, "PUT", "queues/jobs", &settings)["warning"].to_string();
+    assert!(
+        warning.contains("spaces") && warning.contains("comma"),
+        "{warning}"
+    );
+}

@@ -77,13 +77,14 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
     waited.map_err(|what| reply::error(ErrorCode::Unconfirmed, &what))?;
     let was_declared = base.has_feed(id);
     let has_messages = stored != Some(0);
+    let warnings = transition.new.warnings();
     Ok(Declared {
         created: !was_declared && !has_messages,
         missing: changed.missing,
         changes: was_declared.then(|| transition.changes()),
         kept: (!was_declared && has_messages).then_some(stored),
         partition_bytes: describe::partition_bytes(&transition.new),
-        warning: transition.new.key_warning(),
+        warning: (!warnings.is_empty()).then(|| warnings.join(". Also, ")),
     })
 }
 

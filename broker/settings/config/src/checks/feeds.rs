@@ -24,6 +24,9 @@ pub fn check(config: &Config, checker: &mut Checker<'_>) {
                 );
             }
             Ok(definition) => {
+                for warning in definition.topic_warnings() {
+                    checker.report_warning(&format!("{path}.topics"), &warning);
+                }
                 if let Some(warning) = definition.key_warning() {
                     checker.report_warning(&format!("{path}.partitions"), &warning);
                 }
