@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use crate::clients::Purged;
 use crate::error::ErrorCode;
@@ -204,6 +205,10 @@ pub struct Patch<Settings> {
     /// Names of settings that get their defaults.
     #[serde(default)]
     pub unset: Vec<String>,
+    /// Values that the caller has read from `definition`, or null for missing ones. The request fails with 409 if it would
+    /// change a setting that has another value by now.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub expect: Map<String, Value>,
 }
 
 responses! {

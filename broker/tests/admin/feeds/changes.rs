@@ -9,7 +9,7 @@ use dunlin_testkit::{Client, Daemon, LISTENER, Program, binary};
 use serde_json::{Value, json};
 
 use super::commands::expect;
-use super::{expect_field, fill_dead_letters, publish};
+use super::{expect_error, expect_field, fill_dead_letters, publish};
 
 /// Starts a command in a pseudo-terminal, and returns it with its keyboard.
 fn on_terminal(daemon: &Daemon, line: &str) -> (Program, PipeWriter) {
@@ -170,4 +170,23 @@ fn a_mistyped_filter_gets_a_warning() {
         warning.contains("spaces") && warning.contains("comma"),
         "{warning}"
     );
+}
+
+#[test]
+fn a_patch_conflicts_only_with_changes_to_the_same_setting() {
+    let daemon = with_history();
+    succeed(
+        &daemon,
+        "PATCH",
+        "streams/log",
+        &json!({ "max_age": "400d" }),
+    );
+    let patch = json!({ "max_age": "500d", "expect": { "max_age": "365d" } });
+    let conflict = (409, "`max_age` from 365d to 400d");
+    expect_error(&daemon, "PATCH streams/log", patch, conflict);
+    let patch =
+        json!({ "max_bytes": "60 GiB", "expect": { "max_age": "365d", "max_bytes": "50 GiB" } });
+    succeed(&daemon, "PATCH", "streams/log", &patch);
+    let expected = json!({ "topics": ["a"], "max_age": "400d", "max_bytes": "60 GiB" });
+    assert_eq!(get(&daemon, "streams/log")["definition"], expected);
 }

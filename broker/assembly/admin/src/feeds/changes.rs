@@ -11,7 +11,7 @@ use dunlin_catalog::edit::Edit;
 use dunlin_queues::{Definition, FeedId, ManageError, Settings};
 use dunlin_reconciler::partitions;
 use dunlin_router::{Retention, WhenFull};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::describe;
 use super::request::failure;
@@ -72,6 +72,23 @@ impl Transition {
             Some(change) => Err(reply::conflict(&change.to_string())),
             None => Ok(()),
         }
+    }
+
+    /// Refuses to overwrite a setting that no longer has the value in `expected`.
+    pub fn check_expected(&self, expected: &Map<String, Value>) -> Answer<()> {
+        let describe = |ChangedSetting { name, old, .. }: ChangedSetting| {
+            let read = text(expected.get(&name)?);
+            (read != old).then(|| format!("`{name}` from {read} to {old}"))
+        };
+        let others = Vec::from_iter(self.changes().into_iter().filter_map(describe));
+        if others.is_empty() {
+            return Ok(());
+        }
+        Err(reply::conflict(&format!(
+            "someone else has changed {}, so nothing was applied: start again from the new settings of {}",
+            others.join(" and "),
+            self.new.id
+        )))
     }
 
     /// Checks the parameter [`CONFIRM`]. `stored` is the number of stored messages, if it is known.

@@ -68,6 +68,9 @@ async fn apply(call: &Call, id: &FeedId, edit: &Edit) -> Answer<Declared> {
     let check = |base: &Catalog| {
         ownership::check_change(&call.caller, base, id, edit, stored)?;
         let transition = Transition::new(base, id, edit)?;
+        if let Edit::PatchFeed { patch, .. } = edit {
+            transition.check_expected(&patch.expect)?;
+        }
         transition.check_partitions(call)?;
         transition.check_confirmation(call, stored)
     };

@@ -65,6 +65,7 @@ pub fn set<D: Serialize>(
         add_topics: modification.add_topics.clone(),
         remove_topics: modification.remove_topics.clone(),
         unset: unset.collect(),
+        expect: Map::new(),
     };
     let lists = [&patch.add_topics, &patch.remove_topics, &patch.unset];
     if patch.settings.is_empty() && lists.into_iter().all(Vec::is_empty) {
