@@ -102,6 +102,11 @@ fn commands_of_operators_reach_all_partitions() {
     let letters = all_pages(&daemon, "queues/jobs/dead-letters", "dead_letters");
     let topics = BTreeSet::from_iter(letters.iter().map(|letter| letter["topic"].to_string()));
     assert_eq!((letters.len(), topics.len()), (TOPICS, TOPICS));
+    assert!(letters.is_sorted_by_key(|letter| letter["partition"].as_u64().expect("an index")));
+    assert_eq!(
+        get(&daemon, "queues/jobs/dead-letters?limit=1")["total"],
+        TOPICS
+    );
     assert_eq!(
         succeed(
             &daemon,

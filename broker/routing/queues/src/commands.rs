@@ -128,6 +128,7 @@ impl Feeds {
                     bytes += item.message.memory_bytes();
                     letters.push(DeadLetter {
                         position: first + item.number,
+                        partition: status.id.partition_index(),
                         ..dead_letter::describe(&item)
                     });
                 }

@@ -91,6 +91,7 @@ pub(crate) fn describe(item: &Item) -> DeadLetter {
     DeadLetter {
         id: id(letter),
         position: item.number,
+        partition: None,
         message: original(letter),
         reason: value(REASON).into(),
         consumer: value(CONSUMER).into(),

@@ -213,6 +213,8 @@ pub struct DeadLetter {
     pub id: String,
     /// Position in the list of dead letters. To get the next page, list from the last position plus one.
     pub position: u64,
+    /// Index of the partition, if there are several.
+    pub partition: Option<u16>,
     /// The message as it was published, without its expiry.
     pub message: Message,
     /// Cause of the last failure.

@@ -310,6 +310,9 @@ responses! {
         pub queues: Vec<Queue>,
         /// Nodes that didn't reply.
         pub missing: Vec<String>,
+    } optional {
+        /// Reason why none can be declared on this broker.
+        pub obstacle: Option<String>,
     }
 
     /// Queue with its state.
@@ -359,6 +362,9 @@ responses! {
         pub streams: Vec<Stream>,
         /// Nodes that didn't reply.
         pub missing: Vec<String>,
+    } optional {
+        /// Reason why none can be declared on this broker.
+        pub obstacle: Option<String>,
     }
 
     /// Stream with its state.
@@ -491,6 +497,9 @@ responses! {
         pub dead_letters: Vec<DeadLetter>,
         /// Value of `after` for the next page; null on the last page.
         pub next: Option<String>,
+    } optional {
+        /// Number of dead letters on all pages.
+        pub total: Option<u64>,
     }
 
     /// Message that no worker has processed, or that a bridge, webhook or connector has skipped.
@@ -513,5 +522,7 @@ responses! {
         /// Whether a bridge or connector has received the message from its remote system. Such a message has its whole
         /// payload here, and can't be retried.
         pub incoming: Option<bool>,
+        /// Index of the partition that has the dead letter, if there are several.
+        pub partition: Option<u16>,
     }
 }

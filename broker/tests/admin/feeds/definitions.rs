@@ -129,6 +129,7 @@ fn invalid_definitions_name_their_key() {
     );
     assert_eq!(get(&daemon, "queues")["queues"], json!([]));
     let in_memory = Daemon::with("store = \"memory\"\n");
+    assert!(get(&in_memory, "queues")["obstacle"].is_string());
     expect_error(
         &in_memory,
         "PUT queues/jobs",

@@ -48,6 +48,7 @@ pub async fn list(call: &Call) -> Answer<DeadLetters> {
             stored::preview(&call.caller, &letter.message)
         },
         incoming: letter.is_incoming.then_some(true),
+        partition: letter.partition,
         id: letter.id,
         explanation: Some(dunlin_queues::explain_failure(&letter.reason)),
         reason: letter.reason,
@@ -55,7 +56,10 @@ pub async fn list(call: &Call) -> Answer<DeadLetters> {
         deliveries: letter.deliveries,
         failed_at: letter.failed_ms,
     });
+    let status = call.admin.feeds.feeds.status(&id).await;
+    let status = status.map_err(|error| failure(&id, error))?;
     Ok(DeadLetters {
+        total: Some(status.dead_letters),
         dead_letters: letters.collect(),
         next: following.map(|letter| letter.position.to_string()),
     })

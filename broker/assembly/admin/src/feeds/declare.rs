@@ -118,11 +118,16 @@ pub async fn wait_until_in_effect(
     Ok(())
 }
 
+/// Returns the reason why this broker can have no queues and streams, if there is one.
+pub fn obstacle(call: &Call) -> Option<String> {
+    matches!(call.admin.storage, Storage::Memory)
+        .then(|| "queues and streams keep their messages on disk: set `store = \"disk\"`".into())
+}
+
 /// Refuses a queue or stream whose definition the API may not set.
 pub fn expect_declarable(call: &Call, id: &FeedId) -> Answer<()> {
-    if matches!(call.admin.storage, Storage::Memory) {
-        let what = "queues and streams keep their messages on disk: set `store = \"disk\"`";
-        return Err(reply::error(ErrorCode::Forbidden, what));
+    if let Some(what) = obstacle(call) {
+        return Err(reply::error(ErrorCode::Forbidden, &what));
     }
     ownership::check_name(&call.caller, id.name())?;
     refuse_configured(call, id, "change it there")

@@ -6,6 +6,7 @@ use dunlin_queues::{FeedId, FeedKind, FeedStatus, ManageError};
 use dunlin_topic::{TopicFilter, tenant};
 use serde::de::DeserializeOwned;
 
+use super::declare::obstacle;
 use super::describe::{self, KnownFeed};
 use super::merge::{self, Described};
 use super::ownership;
@@ -20,8 +21,11 @@ pub async fn queues(call: &Call) -> Answer<Queues> {
     let all = known_feeds(call, |id| id.kind() == FeedKind::Queue).await;
     let queues = all.iter().map(|it| describe::queue(&call.admin, it));
     let queues = merge::by_name(queues);
-    let missing = Vec::new();
-    Ok(Queues { queues, missing })
+    Ok(Queues {
+        queues,
+        missing: Vec::new(),
+        obstacle: obstacle(call),
+    })
 }
 
 pub async fn streams(call: &Call) -> Answer<Streams> {
@@ -43,8 +47,11 @@ pub async fn streams(call: &Call) -> Answer<Streams> {
     }
     let streams = all.iter().map(|it| describe::stream(&call.admin, it));
     let streams = merge::by_name(streams);
-    let missing = Vec::new();
-    Ok(Streams { streams, missing })
+    Ok(Streams {
+        streams,
+        missing: Vec::new(),
+        obstacle: obstacle(call),
+    })
 }
 
 pub async fn queue(call: &Call) -> Answer<Queue> {
@@ -88,15 +95,25 @@ async fn known_feeds(call: &Call, is_wanted: impl Fn(&FeedId) -> bool) -> Vec<Kn
 }
 
 pub fn merge_queues(replies: NodeReplies) -> Answer<Queues> {
-    let (all, missing) = replies.join(|part: Queues| part.queues)?;
-    let queues = merge::by_name(all);
-    Ok(Queues { queues, missing })
+    let (parts, missing) = replies.bodies_and_missing_nodes::<Queues>()?;
+    let obstacle = parts.first().and_then(|own| own.obstacle.clone());
+    let queues = merge::by_name(parts.into_iter().flat_map(|part| part.queues));
+    Ok(Queues {
+        queues,
+        missing,
+        obstacle,
+    })
 }
 
 pub fn merge_streams(replies: NodeReplies) -> Answer<Streams> {
-    let (all, missing) = replies.join(|part: Streams| part.streams)?;
-    let streams = merge::by_name(all);
-    Ok(Streams { streams, missing })
+    let (parts, missing) = replies.bodies_and_missing_nodes::<Streams>()?;
+    let obstacle = parts.first().and_then(|own| own.obstacle.clone());
+    let streams = merge::by_name(parts.into_iter().flat_map(|part| part.streams));
+    Ok(Streams {
+        streams,
+        missing,
+        obstacle,
+    })
 }
 
 pub fn merge_one<T: Described + DeserializeOwned>(replies: NodeReplies) -> Answer<T> {

@@ -17,7 +17,7 @@ pub struct BridgesOptions {
     /// Delete all queued messages of this bridge, webhook or connector
     #[arg(long, value_name = "NAME", group = "action")]
     pub purge: Option<String>,
-    /// List the messages that this bridge, webhook or connector has skipped, oldest first
+    /// List the messages that this bridge, webhook or connector has skipped, oldest first in each partition
     #[arg(long, value_name = "NAME", group = "action")]
     pub dead_letters: Option<String>,
     /// Maximum number of dead letters to list

@@ -33,7 +33,7 @@ pub enum QueuesCommand {
     Delete(Deletion),
     /// Delete the messages of a queue, except those that workers are processing
     Purge(Deletion),
-    /// List the messages that workers failed to process, oldest first
+    /// List the messages that workers failed to process, oldest first in each partition
     DeadLetters {
         #[command(flatten)]
         queue: FeedTarget,

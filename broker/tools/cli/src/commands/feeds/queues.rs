@@ -126,7 +126,11 @@ fn fetch_message_count(target: &FeedTarget) -> Result<String> {
     ))
 }
 
-fn queue_table(Queues { queues, missing }: Queues) -> String {
+fn queue_table(
+    Queues {
+        queues, missing, ..
+    }: Queues,
+) -> String {
     let out = format_items_or(
         COLUMNS,
         &queues,

@@ -125,7 +125,11 @@ fn fetch_message_count(target: &FeedTarget) -> Result<String> {
     Ok(common::describe_message_count(KIND, &stream.summary, 0))
 }
 
-fn stream_table(Streams { streams, missing }: Streams) -> String {
+fn stream_table(
+    Streams {
+        streams, missing, ..
+    }: Streams,
+) -> String {
     let out = format_items_or(
         COLUMNS,
         &streams,
