@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use dunlin_codec::{Qos, ReasonCode};
+use dunlin_testkit::managed::get;
 use dunlin_testkit::{Daemon, LISTENER, binary};
 use rustix::process::Signal;
 
@@ -99,10 +100,10 @@ fn errors_name_the_right_path() {
 
 #[test]
 fn reloading_a_plugin_ignores_the_configuration_file_and_keeps_the_counters() {
-    let configuration = crate::acl(crate::RULES);
+    let configuration = acl(RULES);
     let daemon = Daemon::start(&configuration);
-    crate::outcome(&mut daemon.client("pump"), "devices/pump/flow");
-    let calls = || dunlin_testkit::managed::get(&daemon, "plugins")["plugins"][0]["calls"].as_u64();
+    outcome(&mut daemon.client("pump"), "devices/pump/flow");
+    let calls = || get(&daemon, "plugins")["plugins"][0]["calls"].as_u64();
     let before = calls();
     assert!(before > Some(0));
     daemon.configure(&format!("unknown = 1\n{configuration}"));

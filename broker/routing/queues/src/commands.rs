@@ -137,6 +137,23 @@ impl Feeds {
         Ok(letters)
     }
 
+    /// Returns the [position](DeadLetter::position) that follows the first `count` dead letters, or an earlier one if the
+    /// positions have gaps.
+    pub async fn position_after_dead_letters(
+        &self,
+        id: &FeedId,
+        mut count: u64,
+    ) -> Result<u64, ManageError> {
+        for status in self.statuses(id).await? {
+            if count < status.dead_letters {
+                let oldest = self.dead_letters(&status.id, 0, 1).await?.pop();
+                return Ok(oldest.map_or(0, |letter| letter.position + count));
+            }
+            count -= status.dead_letters;
+        }
+        Ok(u64::MAX)
+    }
+
     /// Moves dead letters to the end of their queue, and returns their number.
     pub async fn retry_dead_letters(
         &self,

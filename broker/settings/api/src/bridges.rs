@@ -1,7 +1,9 @@
 //! Bridges, webhooks and connectors.
 
 use crate::clients::Purged;
-use crate::feeds::{AFTER_POSITION, DeadLetterSelection, DeadLetters, Deleted, Retried};
+use crate::feeds::{
+    AFTER_POSITION, DeadLetterSelection, DeadLetters, Deleted, Retried, SKIP_LETTERS,
+};
 use crate::operation::{Audit, Operation};
 use crate::parameter::{LIMIT, NODE};
 
@@ -42,7 +44,7 @@ pub const DEAD_LETTERS: Operation<(), DeadLetters> = Operation::get(
     "bridges/{name}/dead-letters",
     "Dead letters of a bridge, webhook or connector",
 )
-.parameters(&[LIMIT, AFTER_POSITION])
+.parameters(&[LIMIT, AFTER_POSITION, SKIP_LETTERS])
 .audit(Audit::Export);
 
 pub const RETRY: Operation<DeadLetterSelection, Retried> = Operation::post(

@@ -100,7 +100,7 @@ pub const DEAD_LETTERS: Operation<(), DeadLetters> = Operation::get(
     "Dead letters of a queue",
 )
 .open_to_tenants()
-.parameters(&[LIMIT, AFTER_POSITION])
+.parameters(&[LIMIT, AFTER_POSITION, SKIP_LETTERS])
 .audit(Audit::Export);
 
 pub const RETRY: Operation<DeadLetterSelection, Retried> = Operation::post(
@@ -149,6 +149,10 @@ pub(crate) const AFTER_POSITION: Parameter = Parameter {
     kind: ParameterType::Number,
     ..AFTER
 };
+pub const SKIP_LETTERS: Parameter = Parameter::number(
+    "skip",
+    "Number of dead letters that precede the page at least. Retrying or deleting one can renumber all others, and `after` alone then leads to the first",
+);
 const MESSAGE_PARAMETERS: &[Parameter] = &[
     FILTER,
     Parameter::new(

@@ -142,3 +142,22 @@ fn dead_letters_are_listed_sent_again_and_deleted() {
     assert_eq!(list(), json!([[]]));
     expect_field(&daemon, "queues/jobs", "messages", 0);
 }
+
+#[test]
+fn a_page_of_dead_letters_keeps_its_place_after_a_deletion() {
+    let daemon = Daemon::with("");
+    let _worker = fill_dead_letters(&daemon, &["1", "2", "3", "4"]);
+    let first = get(&daemon, "queues/jobs/dead-letters?limit=2");
+    let next = first["next"].as_str().expect("a cursor");
+    let path = format!("queues/jobs/dead-letters?after={next}&skip=2");
+    let selection = json!({ "ids": [get(&daemon, &path)["dead_letters"][0]["id"]] });
+    succeed(
+        &daemon,
+        "POST",
+        "queues/jobs/dead-letters/delete",
+        &selection,
+    );
+    let second = get(&daemon, &path);
+    assert_eq!(second["dead_letters"][0]["payload"], "4");
+    assert_eq!(second["total"], 3);
+}

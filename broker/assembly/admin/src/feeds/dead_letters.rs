@@ -1,6 +1,8 @@
 //! `queues/{name}/dead-letters` and `bridges/{name}/dead-letters`: lists dead letters, sends them again or deletes them.
 
-use dunlin_api::feeds::{DeadLetter, DeadLetterSelection, DeadLetters, Deleted, Retried};
+use dunlin_api::feeds::{
+    DeadLetter, DeadLetterSelection, DeadLetters, Deleted, Retried, SKIP_LETTERS,
+};
 use dunlin_api::parameter::AFTER;
 use dunlin_queues::{FeedId, ManageError, Selection};
 
@@ -26,7 +28,13 @@ pub async fn list(call: &Call) -> Answer<DeadLetters> {
         let letters = call.admin.feeds.feeds.dead_letters(&id, from, limit).await;
         letters.map_err(|error| failure(&id, error))
     };
-    let mut letters = read(call.number(AFTER.name).unwrap_or(0), call.limit()).await?;
+    let feeds = &call.admin.feeds.feeds;
+    let mut from: u64 = call.number(AFTER.name).unwrap_or(0);
+    if let Some(count) = call.number(SKIP_LETTERS.name) {
+        let position = feeds.position_after_dead_letters(&id, count).await;
+        from = from.max(position.map_err(|error| failure(&id, error))?);
+    }
+    let mut letters = read(from, call.limit()).await?;
     // Read one more dead letter to find out whether another page follows. A short page isn't necessarily the last one,
     // because large messages shorten it.
     let following = match letters.last() {
@@ -56,7 +64,7 @@ pub async fn list(call: &Call) -> Answer<DeadLetters> {
         deliveries: letter.deliveries,
         failed_at: letter.failed_ms,
     });
-    let status = call.admin.feeds.feeds.status(&id).await;
+    let status = feeds.status(&id).await;
     let status = status.map_err(|error| failure(&id, error))?;
     Ok(DeadLetters {
         total: Some(status.dead_letters),
