@@ -1,4 +1,4 @@
-// Manages a queue and its dead letters with the keyboard, and with tokens of each role.
+// Manages a queue and its dead letters with the keyboard.
 //
 // Arguments: URL of the dashboard, MQTT URL of the broker, and the start of the tokens.
 "use strict";
@@ -8,7 +8,7 @@ const { withPage } = require("./chromium.cjs");
 
 const [url, broker, token] = process.argv.slice(2);
 /** More dead letters than fit on a page. */
-const FAILURES = 27;
+const FAILURES = 28;
 const UNSPECIFIED_ERROR = 0x80;
 
 const api = (page, path) => page.call(async (path) => (await import("./api.js")).get(path), path);
@@ -16,6 +16,11 @@ const isFocused = (page, selector) => page.until(`the focus on ${selector}`, (it
 /** Returns the labels of the buttons that the user can press, without those that only show something. */
 const enabled = (page) => page.call(() => [...new Set([...document.querySelectorAll("main button:enabled:not(.raw)")]
   .filter((button) => button.offsetParent).map((button) => button.textContent))]);
+
+const changeAsColleague = (page, patch) => page.call(async (body) => {
+  await fetch("api/v1/queues/jobs", { method: "PATCH", headers: { Authorization: "Bearer " + sessionStorage.getItem("token") }, body });
+}, JSON.stringify(patch));
+const confirm = (page) => page.click("dialog .main");
 
 async function logIn(page, role, address) {
   await page.call((token) => sessionStorage.setItem("token", token), `${token} as ${role}`);
@@ -37,7 +42,7 @@ async function declare(page) {
   assert.deepEqual({ topics: ["mail/#"], ...Object.fromEntries(shown) }, { key: "none", partitions: "1", ...definition });
 
   await page.type("jobs");
-  await page.enter("Topic filters, one per line", "jobs/#\nurgent/+\n");
+  await page.enter("Topic filters, one per line", "jobs/#\nurgent/new \n");
   await page.enter("Maximum size", "64 KiB");
   await page.enter("Ack timeout", "soon");
   await page.enter("Maximum deliveries", "1");
@@ -47,19 +52,27 @@ async function declare(page) {
   await page.capture("queue-add");
   await page.enter("Ack timeout", "10m");
   await page.press("Enter");
-  await page.shows(/They subscribe to \$queue\/jobs[^]*jobs\/#\s+urgent\/\+[^]*Ack timeout\s+10m/);
+  await page.shows(/was declared[^]*The filter "urgent\/new " only matches/);
+  await page.click("dialog button", "Done");
+  await page.shows(/They subscribe to \$queue\/jobs[^]*jobs\/#\s+urgent\/new␣[^]*Ack timeout\s+10m/);
 
   // An edit keeps the settings that it doesn't touch, even if they have changed since the dialog opened.
   const before = (await api(page, "queues/jobs")).definition;
-  await page.activate("Edit …");
+  await page.activate("Edit jobs");
   await page.enter("Key", "level:2");
-  await page.call(async () => {
-    const headers = { Authorization: "Bearer " + sessionStorage.getItem("token") };
-    await fetch("api/v1/queues/jobs", { method: "PATCH", headers, body: '{"retry_delay":"2s"}' });
-  });
+  await changeAsColleague(page, { retry_delay: "2s" });
   await page.press("Enter");
   await page.shows("The queue jobs was changed.");
+  await page.click("dialog button", "Done");
   assert.deepEqual((await api(page, "queues/jobs")).definition, { ...before, key: "level:2", retry_delay: "2s" });
+
+  await page.activate("Edit jobs");
+  await page.enter("First retry delay", "3s");
+  await changeAsColleague(page, { retry_delay: "4s" });
+  await page.press("Enter");
+  await page.shows("Someone else has changed retry_delay from 2s to 4s");
+  await page.click("dialog button", "Cancel");
+  await changeAsColleague(page, { remove_topics: ["urgent/new "], add_topics: ["urgent/+"] });
 }
 
 async function fail(page, publisher) {
@@ -102,35 +115,32 @@ async function repair(page) {
   await page.shows("1 dead letter moved to the queue.");
   await page.shows("jobs/26");
   await page.click(".pager button", "Next");
-  await page.shows("jobs/27");
+  await page.shows("jobs/28");
   await page.activate("Delete jobs/27");
-  await page.activate("Delete");
+  await confirm(page);
+  await page.shows("26–26 of 26");
+  assert.deepEqual(await page.call(() => [...document.querySelectorAll(".letters li > div > code")].map((it) => it.textContent)), ["jobs/28"]);
+  await page.activate("Delete jobs/28");
+  await confirm(page);
   // The empty last page gives way to the one before it.
-  await page.shows(/jobs\/2\s[^]*1 dead letter deleted/);
+  await page.shows(/jobs\/2\s/);
   const { messages, dead_letters: dead } = await api(page, "queues/jobs");
-  assert.deepEqual([messages, dead], [1, FAILURES - 2]);
+  assert.deepEqual([messages, dead], [1, FAILURES - 3]);
 }
 
-async function useRoles(page) {
-  await logIn(page, "read", "queues/jobs");
-  await page.shows("Your token has the role read.");
-  await page.shows("Topic filters\njobs/#");
-  assert.deepEqual(await enabled(page), []);
-  await page.activate("Dead letters");
-  await page.shows("needs the role operate");
-  assert.deepEqual(await enabled(page), []);
-
+async function operate(page) {
   await logIn(page, "operate", "queues/jobs/dead-letters");
-  await page.until("an enabled button", () => document.querySelector(".letters .danger:enabled"));
-  await page.activate("Retry all …");
-  await page.activate("Retry");
+  await page.click("button", "Retry all …");
+  await page.shows(`This moves ${FAILURES - 3} dead letters`);
+  await confirm(page);
   await page.shows("No dead letters.");
   await page.activate("jobs");
-  await page.shows(new RegExp(`Messages\\s+${FAILURES - 1}\\s`));
+  await page.shows(new RegExp(`Messages\\s+${FAILURES - 2}\\s`));
   assert.deepEqual(await enabled(page), ["Purge …"]);
-  await page.activate("Purge …");
-  await page.activate("Purge");
-  await page.shows(`${FAILURES - 1} messages deleted.`);
+  await page.activate("Purge jobs");
+  await page.shows(`This deletes ${FAILURES - 2} waiting messages`);
+  await confirm(page);
+  await page.shows(`${FAILURES - 2} messages deleted.`);
 }
 
 async function remove(page, publisher) {
@@ -139,7 +149,7 @@ async function remove(page, publisher) {
   }, /Quota exceeded/);
   await logIn(page, "admin", "queues/jobs");
   await page.shows(/Full\. New messages are refused[^]*Edit …/);
-  await page.activate("Edit …");
+  await page.activate("Edit jobs");
   await page.enter("Maximum age", "1h");
   await page.press("Enter");
   await page.shows(/max_age: unlimited → 1h[^]*can delete stored messages/);
@@ -149,8 +159,9 @@ async function remove(page, publisher) {
   await page.click("dialog .check");
   await page.click("dialog .main");
   await page.shows("The queue jobs was changed.");
-  await page.activate("Delete …");
-  await page.activate("Delete");
+  await page.activate("Delete jobs");
+  await page.shows(/This deletes \d+ messages\./);
+  await confirm(page);
   await page.shows(/The queue jobs was deleted with \d+ messages/);
   await page.until("one queue", () => document.querySelector("tbody").rows.length === 1 && document.querySelector(".panel").hidden);
 }
@@ -159,9 +170,9 @@ async function main() {
   const publisher = await mqtt.connectAsync(broker, { protocolVersion: 5 });
   await withPage(async (page) => {
     await page.look({});
-    for (const step of [declare, fail, repair, useRoles, remove]) await step(page, publisher);
-    // Browsers always log the responses to the missing token, the invalid timeout and the unconfirmed limit.
-    assert.deepEqual(page.output.filter((line) => !/status of (400|401|428)/.test(line)), []);
+    for (const step of [declare, fail, repair, operate, remove]) await step(page, publisher);
+    // Browsers always log the responses to the missing token, the invalid timeout, the conflict and the unconfirmed limit.
+    assert.deepEqual(page.output.filter((line) => !/status of (400|401|409|428)/.test(line)), []);
   });
   await publisher.endAsync();
   console.log("ok");

@@ -23,7 +23,7 @@ async function declare(page, sensor) {
   await page.type("history");
   await page.enter("Topic filters, one per line", "sensors/#");
   await page.activate("Add");
-  await page.shows("They subscribe to $stream/history");
+  await page.shows(/Replay[^]*'\$stream\/history@earliest'[^]*They subscribe to \$stream\/history/);
   const { definition } = await getJson(url + "api/v1/streams/history");
   const defaults = { partitions: "1", ...definition };
   assert.deepEqual({ topics: ["sensors/#"], ...Object.fromEntries(shown) }, defaults, "the form shows the defaults");
@@ -36,8 +36,7 @@ async function declare(page, sensor) {
 }
 
 async function view(page, sensor) {
-  await page.activate("Topic history …");
-  await page.type("sensors/temperature");
+  await page.enter("Topic", "sensors/temperature");
   await page.press("Enter");
   await page.shows(`${TEMPERATURES} messages from the stream history.`);
   await charts(page, TEMPERATURES);
@@ -70,7 +69,8 @@ async function leave(page, sensor) {
   assert(await page.call(() => document.querySelector(".stored").hidden), "no stream covers the topic");
   await page.open(url + "#streams/history");
   await page.shows("Stored on");
-  await page.activate("Delete …");
+  await page.activate("Delete history");
+  await page.shows("This deletes 1,351 messages.");
   await page.activate("Delete");
   await page.shows(/No streams\.[^]*deleted with 1,351 messages/);
 }

@@ -1,12 +1,14 @@
 // @ts-check
-// Dialogs that declare, edit and delete queues and streams.
+// Actions that declare, edit and delete queues and streams.
 
-import { patch, put, query, remove } from "./api.js";
+import { action } from "./actions.js";
+import { get } from "./api.js";
 import { caller, fullTopic } from "./caller.js";
 import { fill, h } from "./dom.js";
-import { field, formDialog, select, textInput } from "./forms.js";
+import { field, select, textArea, textInput } from "./forms.js";
+import { reloadViews } from "./loading.js";
 import { withCode } from "./parts.js";
-import { joinNames, link, RequestError, some } from "./words.js";
+import { link, sentence, some } from "./words.js";
 
 /** @typedef {{ topics: string[], [key: string]: unknown }} Definition */
 /**
@@ -34,89 +36,93 @@ import { joinNames, link, RequestError, some } from "./words.js";
  * @property {Record<string, string>} [options] Labels by value, beginning with the default.
  * @property {string} [hint]
  */
-/** @typedef {{ name: "queue" | "stream", contents: string, settings: Setting[] }} Kind */
-/**
- * The page that opens a dialog, and what the role of the user's token allows.
- * @typedef {{ kind: Kind, has: (name: string) => boolean, refresh: () => Promise<unknown>, mayDeclare: boolean,
- *   mayOperate: boolean }} Editor
- */
+/** @typedef {{ name: "queue" | "stream", settings: Setting[] } & Record<"declare" | "update" | "remove", { operation: string }>} Kind */
 
 // Browsers would remove the names `.` and `..` from the path before the broker can refuse them.
 const NAME_RULE = { pattern: "[\\w\\-][\\w.\\-]*", title: "Letters, digits, _, - and dots, but no dot at the start" };
 
-/**
- * Asks for the settings of a new queue or stream, or for other settings of `feed`.
- * @param {Editor} editor
- * @param {Feed} [feed]
- */
-export function declare({ kind, has, refresh }, feed) {
-  const definition = feed?.definition, page = kind.name + "s";
-  const verb = definition ? "Save" : feed ? "Declare" : "Add";
-  const topics = h("textarea", { name: "topics", rows: 3, required: true, autocapitalize: "off", spellcheck: "false" },
-    new Text(definition?.topics.join("\n") ?? ""));
-  const settings = kind.settings.filter(({ key }) => key !== "partitions" || !caller.tenant);
-  const question = h("div");
-  /** Shows the changes that the broker wants to have confirmed. @param {RequestError} error */
-  function ask(error) {
-    const { changes, confirm } = error.details ?? {};
-    fill(question, confirm && [
-      h("ul", changes.map((/** @type {Record<string, string>} */ change) =>
-        h("li", `${change.name}: ${change.old} → ${change.new}`))),
-      h("label.check", { "data-id": confirm }, h("input", { type: "checkbox", name: "confirm", value: confirm }),
-        "Delete messages beyond the new limits"),
-    ]);
-    throw error;
-  }
-  formDialog({
-    title: `${definition ? "Edit" : verb} ${kind.name} ${feed?.name ?? ""}`.trim(), verb, refresh,
-    content: [
-      !feed && field("Name", textInput("name", NAME_RULE)), field("Topic filters, one per line", topics),
-      h("div.pairs", settings.map((setting) => settingField(setting, definition?.[setting.key]))),
-      feed && h("small", "The limits also apply to the stored messages."), question,
-    ],
-    async send(values) {
-      const name = feed?.name ?? fullName(values.name);
-      if (!feed && has(name)) throw new RequestError(`A ${kind.name} with this name exists already.`, 409);
-      const given = settings.filter(({ key }) => values[key])
-        .map(({ key, initial }) => [key, typeof initial === "number" ? Number(values[key]) : values[key]]);
-      const entered = { topics: values.topics.split(/\r?\n/).filter(Boolean).map(fullTopic), ...Object.fromEntries(given) };
-      const confirm = values.confirm ?? "ask";
-      const sent = definition
-        ? patch(`${page}/${name}${query({ confirm })}`, difference(settings, definition, entered))
-        : put(`${page}/${name}${query({ replace: "false", confirm })}`, entered);
-      const { missing } = await sent.catch(ask);
-      // The panel would report a new name as unknown until the list has it.
-      await refresh();
-      location.hash = link(page, name);
-      return `The ${kind.name} ${name} was ${definition ? "changed" : "declared"}.`
-        + (missing.length ? ` Not yet in effect on ${joinNames(missing)}.` : "");
-    },
-  });
-}
+/** Creates the button that adds a queue or stream, or changes `feed`. @param {Kind} kind @param {Feed} [feed] */
+export const declareButton = (kind, feed) => action({
+  ...(feed?.definition ? kind.update : kind.declare),
+  ...(feed ? { label: feed.definition ? "Edit" : "Declare", target: feed.name } : { label: `Add ${kind.name}`, look: "main" }),
+  isPossible: feed?.source !== "configuration",
+  ask: () => askForSettings(kind, feed),
+  done({ name, changes }) {
+    showInPanel(kind, name);
+    return `The ${kind.name} ${name} ${!changes ? "was declared" : changes.length ? "was changed" : "has these settings already"}.`;
+  },
+});
 
-/** @param {Editor} editor @param {Feed} feed */
-export const deleteFeed = ({ kind, refresh }, { name }) => formDialog({
-  title: `Delete the ${kind.name} ${name}?`, verb: "Delete", refresh,
-  content: [h("ul", h("li", `Its ${kind.contents} are deleted.`), h("li", "This cannot be undone."))],
-  async send() {
-    const { deleted, pending } = await remove(`${kind.name}s/${name}`);
-    location.hash = link(kind.name + "s");
+/** @param {Kind} kind @param {Feed} feed */
+export const deleteButton = (kind, { name, source }) => action({
+  ...kind.remove, label: "Delete", target: name, look: "danger", parameters: { name }, isPossible: source !== "configuration",
+  async ask() {
+    const { state, messages, dead_letters: dead } = await get(`${kind.name}s/${name}`);
+    return { effects: [
+      state !== "unavailable" && `This deletes ${some(messages, "message")}${dead ? " and " + some(dead, "dead letter") : ""}.`,
+      ["unavailable", "degraded"].includes(state) && "Messages on unavailable nodes cannot be counted, and are deleted too.",
+      "This cannot be undone.",
+    ] };
+  },
+  done({ deleted, pending }) {
+    showInPanel(kind);
     if (pending) return `The ${kind.name} ${name} was deleted. Its messages are removed as soon as their node is up.`;
     return `The ${kind.name} ${name} was deleted with ${some(deleted, "message")}.`;
   },
 });
 
+/** @param {Kind} kind @param {Feed} [feed] @returns {import("./actions.js").Question} */
+function askForSettings(kind, feed) {
+  const definition = feed?.definition, settings = kind.settings.filter(({ key }) => key !== "partitions" || !caller.tenant);
+  const pairs = h("div.pairs", settings.map((setting) => settingField(setting, definition?.[setting.key]))), question = h("div");
+  /** Shows the changes that the broker wants to have confirmed. @param {import("./words.js").RequestError} error */
+  function askAgain(error) {
+    const { changes, confirm } = error.details ?? {};
+    fill(question, confirm && [
+      h("ul", changes.map((/** @type {Record<string, string>} */ change) => h("li", `${change.name}: ${change.old} → ${change.new}`))),
+      h("label.check", { "data-id": confirm }, h("input", { type: "checkbox", name: "confirm", value: confirm }),
+        "Delete messages beyond the new limits"),
+    ]);
+    throw error;
+  }
+  return {
+    verb: definition ? "Save" : feed ? "Declare" : "Add",
+    fields: [
+      !feed && field("Name", textInput("name", NAME_RULE)),
+      field("Topic filters, one per line", textArea("topics", definition?.topics.join("\n") ?? "", { rows: 3, required: true })),
+      pairs, feed && h("small", "The limits also apply to the stored messages."), question,
+    ],
+    async send({ values, call }) {
+      const name = feed?.name ?? fullName(values.name);
+      const given = [...pairs.querySelectorAll("[name]")].filter((input) => input.value)
+        .map((input) => [input.name, input.type === "number" ? input.valueAsNumber : input.value]);
+      const entered = { topics: values.topics.split(/\r?\n/).filter(Boolean).map(fullTopic), ...Object.fromEntries(given) };
+      const parameters = { name, confirm: values.confirm ?? "ask", replace: !definition && "false" };
+      const result = await call({ parameters, body: definition ? difference(settings, definition, entered) : entered }).catch(askAgain);
+      // The panel would report a new name as unknown until the list has it.
+      await reloadViews();
+      return { ...result, name, warnings: result.warning && [sentence(result.warning)] };
+    },
+  };
+}
+
+/** Selects a queue or stream, or none, unless the user has left the page. @param {Kind} kind @param {...string} name */
+function showInPanel(kind, ...name) {
+  if (location.hash.startsWith(link(kind.name + "s"))) location.hash = link(kind.name + "s", ...name);
+}
+
 /** Adds the start that the names of a tenant's queues and streams must have. @param {string} name */
 const fullName = (name) => (!caller.tenant || name.startsWith(caller.tenant + ".") ? name : `${caller.tenant}.${name}`);
 
 /**
- * Returns a patch with only the edited values, so that it keeps changes that others have made since the dialog opened.
+ * Returns a patch with only the edited values, which the broker refuses if someone else has changed one of them.
  * @param {Setting[]} settings @param {Definition} shown @param {Definition} entered
  */
 function difference(settings, shown, entered) {
   const edited = settings.map(({ key }) => key).filter((key) => entered[key] !== shown[key]);
   return {
     ...Object.fromEntries(edited.map((key) => [key, entered[key]])),
+    expect: Object.fromEntries(edited.map((key) => [key, shown[key] ?? null])),
     unset: edited.filter((key) => !(key in entered)),
     add_topics: entered.topics.filter((topic) => !shown.topics.includes(topic)),
     remove_topics: shown.topics.filter((topic) => !entered.topics.includes(topic)),

@@ -1,16 +1,17 @@
 // @ts-check
 // Shared parts of the pages Queues and Streams: a list, and a panel for the selected entry. "Feed" means either.
 
-import { poll } from "./api.js";
+import { get } from "./api.js";
 import { caller } from "./caller.js";
 import { chart } from "./chart.js";
 import { fill, h } from "./dom.js";
-import { declare, deleteFeed } from "./feed-dialogs.js";
-import { bar, commands, facts, heading, icon, topicText, withCode } from "./parts.js";
+import { declareButton, deleteButton } from "./feed-dialogs.js";
+import { table } from "./lists.js";
+import { view } from "./loading.js";
+import { bar, commands, facts, heading, icon, topicText, warning, withCode } from "./parts.js";
 import { clientLink } from "./rates.js";
-import { bytes, count, joinNames, link, shortened, since, some } from "./words.js";
+import { bytes, count, link, sentence, shortened, since, some } from "./words.js";
 
-/** @typedef {import("./feed-dialogs.js").Editor} Editor */
 /** @typedef {import("./feed-dialogs.js").Feed} Feed */
 /** @typedef {{ shape: "warn" | "bad", title: string, text: string }} Problem */
 /**
@@ -28,7 +29,7 @@ import { bytes, count, joinNames, link, shortened, since, some } from "./words.j
  * @property {(feed: T) => { client_id: string, filter: string | null, note: unknown }[]} consumers
  * @property {(feed: T) => (Problem | false)[]} problems
  * @property {(feed: T) => [string, unknown][]} figures
- * @property {(feed: T, editor: Editor) => unknown} tools
+ * @property {(feed: T) => unknown} tools
  */
 
 const UPDATE_SECONDS = 2;
@@ -43,13 +44,10 @@ const MAX_SAMPLES = 300;
  * @param {Kind<T>} kind
  * @param {AbortSignal} signal
  */
-export async function feedPage(kind, signal) {
-  const page = kind.name + "s", rows = h("tbody"), notes = h("div.notes");
-  const table = h("table.feeds", { "aria-label": kind.title }, h("thead", h("tr", h("th", "Name"), h("th.number", "Messages"),
-    h("th.number.wide", "Size"), h("th.number.medium", "Oldest"), h("th.number.medium", kind.consumersTitle), h("th", "State"))), rows);
-  const panel = h("aside.panel.feed", { hidden: true, "aria-label": `Selected ${kind.name}` });
-  /** @type {T[]} */
-  let feeds = [];
+export function feedPage(kind, signal) {
+  const page = kind.name + "s", tools = h("div.tools"), rows = h("div.feed-list");
+  const head = ["Name", "Messages.number", "Size.number.wide", "Oldest.number.medium", kind.consumersTitle + ".number.medium", "State"];
+  const panel = h("aside.panel.feed", { "aria-label": `Selected ${kind.name}` }), split = h("div.split", rows, panel);
   let selected = "";
   /** Numbers of messages by feed since the page was opened, oldest first. @type {{ at: number, counts: Map<string, number> }[]} */
   let samples = [];
@@ -57,41 +55,33 @@ export async function feedPage(kind, signal) {
     { age: (back) => (Date.now() - samples[samples.length - 1 - back].at) / 1000 });
   // With an ID, `fill` moves the chart instead of copying it into another element.
   plot.node.dataset.id = "chart";
-  const { role } = caller;
-  const refresh = poll(signal, UPDATE_SECONDS, () => page, (/** @type {Record<string, T[]> & { missing: string[] }} */ response) => {
-    const { missing } = response;
-    feeds = response[page];
-    const counted = feeds.filter(({ state }) => state !== "unavailable" && state !== "degraded");
-    samples = [...samples, { at: Date.now(), counts: new Map(counted.map((feed) => [feed.name, feed.messages])) }].slice(-MAX_SAMPLES);
-    table.hidden = !feeds.length;
-    fill(notes, !feeds.length && (caller.tenant ? h("p", `No ${page}.`)
-      : [h("p", `No ${page}. Add one here, or with:`), commands(kind.example)]),
-      missing.length > 0 && h("p", icon("warn"), `No response from ${joinNames(missing)}.`),
-      !editor.mayDeclare && h("p", `Adding, editing and deleting ${page} needs the role admin. Your token has the role ${role}.`));
-    draw();
-  });
-  /** @type {Editor} */
-  const editor = {
-    kind, refresh, has: (name) => feeds.some((feed) => feed.name === name),
-    mayDeclare: role === "admin", mayOperate: role === "admin" || role === "operate",
-  };
 
-  function draw() {
-    fill(rows, feeds.map((feed) => row(kind, feed, feed.name === selected)));
+  /** @param {string} path @param {AbortSignal} ended */
+  async function fetch(path, ended) {
+    /** @type {Record<string, T[]> & { obstacle?: string }} */
+    const answer = await get(path, ended);
+    const counted = answer[page].filter(({ state }) => state !== "unavailable" && state !== "degraded");
+    samples = [...samples, { at: Date.now(), counts: new Map(counted.map((feed) => [feed.name, feed.messages])) }].slice(-MAX_SAMPLES);
+    return answer;
+  }
+  /** @param {Awaited<ReturnType<typeof fetch>>} answer */
+  function show({ [page]: feeds, obstacle }) {
     const feed = feeds.find(({ name }) => name === selected);
+    fill(tools, !obstacle && declareButton(kind));
+    fill(rows, feeds.length ? table(".feeds", head, feeds.map((one) => row(kind, one, one === feed)), "")
+      : [h("p.nothing", `No ${page}.`), obstacle ? warning(sentence(obstacle)) : !caller.tenant && commands(kind.example)]);
     panel.hidden = !selected;
     if (feed) plot.draw();
-    fill(panel, selected && [h("header", h("h2", selected), h("a.close", { href: link(page), "aria-label": "Close" }, "×")),
-      feed ? details(kind, feed, editor, plot.node) : h("p", `No ${kind.name} has this name.`)]);
+    fill(panel, selected && [h("header", h("h2", shortened(selected)), h("a.close", { href: link(page), "aria-label": "Close" }, "×")),
+      feed ? details(kind, feed, plot.node) : h("p.nothing", `No ${kind.name} has this name.`)]);
+    return split;
   }
-  await refresh();
-  const add = h("button.main", { disabled: !editor.mayDeclare, onclick: () => declare(editor) }, `Add ${kind.name} …`);
+  const list = view(signal, { question: () => page, seconds: UPDATE_SECONDS, fetch, show });
   return {
-    editor,
-    body: [heading(kind.title, kind.about, add), h("div.split", h("div", table, notes), panel)],
+    body: [heading(kind.title, kind.about, tools), list.node],
     select(name = "") {
       selected = name;
-      draw();
+      list.draw();
     },
   };
 }
@@ -110,18 +100,15 @@ function row(kind, feed, isSelected) {
     h("td", found.length ? found.map(({ shape, title }) => h("div", icon(shape), title)) : h("div", icon("on"), "Running")));
 }
 
-/** @template {Feed} T @param {Kind<T>} kind @param {T} feed @param {Editor} editor @param {Element} plot */
-function details(kind, feed, editor, plot) {
+/** @template {Feed} T @param {Kind<T>} kind @param {T} feed @param {Element} plot */
+function details(kind, feed, plot) {
   const { definition, source, node } = feed, isAvailable = feed.state !== "unavailable";
-  const disabled = !editor.mayDeclare || source === "configuration";
   return [
     h("div.notes", node && h("p", `Stored on ${node}`),
       source === "configuration" && h("p", withCode(`Read-only: declared in \`[[${kind.name}s]]\` of the configuration.`)),
       problems(kind, feed).map(({ shape, title, text }) => h("p", icon(shape), h("b", title + ". "), withCode(text)))),
-    h("div.tools", h("button", { disabled, onclick: () => declare(editor, feed) }, definition ? "Edit …" : "Declare …"),
-      h("button.danger", { disabled, onclick: () => deleteFeed(editor, feed) }, "Delete …")),
-    isAvailable && [figures(kind, feed), h("div.tools", kind.tools(feed, editor)), plot,
-      h("h3", kind.consumersTitle), consumers(kind, feed)],
+    h("div.tools", declareButton(kind, feed), deleteButton(kind, feed)),
+    isAvailable && [figures(kind, feed), kind.tools(feed), plot, h("h3", kind.consumersTitle), consumers(kind, feed)],
     feed.partitions && [h("h3", "Partitions"), h("ul.plain", feed.partitions.map((partition) => h("li",
       h("span", `${partition.index}: ${partition.node || "unavailable"}`),
       h("small", partition.node && count(partition.messages)))))],
@@ -145,10 +132,10 @@ function figures(kind, feed) {
 /** @template {Feed} T @param {Kind<T>} kind @param {T} feed */
 function consumers(kind, feed) {
   const all = kind.consumers(feed), rest = all.length - MAX_CONSUMERS;
-  if (!all.length) return h("p", "None connected. They subscribe to ", h("code", `$${kind.name}/${feed.name}`), ".");
+  if (!all.length) return h("p.nothing", "None connected. They subscribe to ", h("code", `$${kind.name}/${feed.name}`), ".");
   return h("ul.plain", all.slice(0, MAX_CONSUMERS).map(({ client_id: id, filter, note }) => h("li",
     h("span", id === "$admin" ? "admin API" : clientLink(id), filter !== null && [" ", h("code", topicText(filter))]),
-    h("small", note))), rest > 0 && h("li.nothing", `${count(rest)} more`));
+    h("small", note))), rest > 0 && h("li", `${count(rest)} more`));
 }
 
 /**

@@ -1,14 +1,14 @@
 // @ts-check
 // Queues page: declared queues with their workers and problems. `#queues/NAME/dead-letters` shows dead letters instead.
 
-import { post } from "./api.js";
-import { deadLetters } from "./dead-letters.js";
+import { action } from "./actions.js";
+import { get } from "./api.js";
+import { withDeadLetters } from "./dead-letters.js";
 import { h } from "./dom.js";
 import { feedPage } from "./feeds.js";
-import { confirmAction, icon, notify } from "./parts.js";
+import { icon } from "./parts.js";
 import { count, link, some } from "./words.js";
 
-/** @typedef {import("./feed-dialogs.js").Editor} Editor */
 /**
  * @typedef {import("./feed-dialogs.js").Feed & {
  *   full: boolean, blocked: boolean, inflight: number, retrying: number, dead_letters: number, acknowledged: number,
@@ -19,7 +19,8 @@ import { count, link, some } from "./words.js";
 /** @type {import("./feeds.js").Kind<Queue>} */
 const QUEUES = {
   name: "queue", title: "Queues", about: "Messages that wait until a worker has processed them",
-  example: "dunlin queues add jobs --topic 'jobs/#'", contents: "messages and dead letters",
+  example: "dunlin queues add jobs --topic 'jobs/#'",
+  declare: { operation: "declare_queue" }, update: { operation: "update_queue" }, remove: { operation: "delete_queue" },
   settings: [
     { key: "max_age", label: "Maximum age", initial: "unlimited" },
     { key: "max_bytes", label: "Maximum size", initial: "unlimited" },
@@ -42,27 +43,15 @@ const QUEUES = {
     ["Acknowledged", count(queue.acknowledged)], ["Retried", count(queue.retried)],
     ["Expired", queue.expired ? count(queue.expired) : null], ["Dropped", queue.dropped ? count(queue.dropped) : null],
   ],
-  tools: ({ name, messages }, editor) => [
-    h("a.button", { href: link("queues", name, "dead-letters") }, "Dead letters"),
-    h("button.danger", { disabled: !editor.mayOperate || !messages, onclick: () => purge(editor, name) }, "Purge …"),
-  ],
+  tools: ({ name, messages }) =>
+    h("div.tools", h("a.button", { href: link("queues", name, "dead-letters") }, "Dead letters"), messages > 0 && purgeButton(name)),
 };
 
 /** @param {AbortSignal} signal */
-export async function queues(signal) {
-  const page = await feedPage(QUEUES, signal), letters = deadLetters(page.editor, signal), list = h("div.view", page.body);
-  return {
-    body: [list, letters.node],
-    select(name = "", part = "") {
-      const showsLetters = part === "dead-letters", isOtherView = list.hidden !== showsLetters;
-      list.hidden = showsLetters;
-      // The link that has led here is hidden now, and would take the focus with it.
-      if (isOtherView) document.querySelector("main")?.focus();
-      page.select(showsLetters ? "" : name);
-      return letters.open(showsLetters ? name : "");
-    },
-  };
-}
+export const queues = (signal) => withDeadLetters(signal, feedPage(QUEUES, signal), {
+  page: "queues", about: "Messages that no worker has processed in the queue ",
+  retry: { operation: "retry_dead_letters" }, remove: { operation: "delete_dead_letters" },
+});
 
 /**
  * @param {Queue} queue
@@ -81,11 +70,13 @@ function problems({ full, blocked, messages, workers, dead_letters: dead, defini
   ];
 }
 
-/** @param {Editor} editor @param {string} name */
-const purge = (editor, name) => confirmAction(`Purge the queue ${name}?`, [
-  "All waiting messages are deleted. Dead letters and messages that workers have are kept.", "This cannot be undone.",
-], "Purge", async () => {
-  const { purged } = await post(`queues/${name}/purge`);
-  notify(`${some(purged, "message")} deleted.`);
-  await editor.refresh();
+/** @param {string} name */
+const purgeButton = (name) => action({
+  operation: "purge_queue", label: "Purge", target: name, look: "danger", parameters: { name },
+  async ask() {
+    const { messages, inflight } = await get("queues/" + name);
+    return { effects: [`This deletes ${some(Math.max(messages - inflight, 0), "waiting message")}, and cannot be undone.`,
+      "Dead letters and messages that workers have are kept."] };
+  },
+  done: ({ purged }) => `${some(purged, "message")} deleted.`,
 });

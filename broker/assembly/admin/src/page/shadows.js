@@ -1,8 +1,8 @@
 // @ts-check
 // Requests that shadow plugins would treat differently from the active plugins.
 
-import { poll } from "./api.js";
-import { fill, h } from "./dom.js";
+import { h } from "./dom.js";
+import { table } from "./lists.js";
 import { facts, icon, topicText } from "./parts.js";
 import { clientLink } from "./rates.js";
 import { count, joinNames, moment, shortened, since, some } from "./words.js";
@@ -14,21 +14,12 @@ import { count, joinNames, moment, shortened, since, some } from "./words.js";
  *   skipped: number, omitted: number, differences: Difference[] }} Shadow
  */
 
-/** Creates a section for each shadow plugin, and keeps them up to date. @param {AbortSignal} signal */
-export function shadowPlugins(signal) {
-  const node = h("div.view");
-  poll(signal, 3, () => "plugins/shadows", (/** @type {{ shadows: Shadow[], missing: string[] }} */ { shadows, missing }) =>
-    fill(node, shadows.map(section), shadows.length > 0 && missing.length > 0 && h("p", icon("warn"), `No results from ${joinNames(missing)}.`)))();
-  return node;
-}
-
 /** @param {Shadow} shadow */
-const section = ({ name, shadows, nodes, since: start, compared, different, skipped, omitted, differences }) =>
+export const shadowSection = ({ name, shadows, nodes, since: start, compared, different, skipped, omitted, differences }) =>
   h("section.review", { "data-id": name }, h("h2", `Shadow plugin ${name}`),
     h("p", `Compared with ${shadows}, without deciding, on ${joinNames(nodes)}, since ${moment(start)}`),
     facts([["Compared", count(compared)], ["Different", [icon(different ? "warn" : "pass"), count(different)]], ["Skipped", count(skipped)]]),
-    differences.length > 0 && h("table.access",
-      h("thead", h("tr", ["Client", "Request", "Active → shadow", "Occurrences"].map((title) => h("th", title)))), h("tbody", differences.map(row))),
+    differences.length > 0 && table(".access", ["Client", "Request", "Active → shadow", "Occurrences"], differences.map(row), ""),
     omitted > 0 && h("p", `Not listed: ${some(omitted, "request")}.`));
 
 /** @param {Difference} difference */

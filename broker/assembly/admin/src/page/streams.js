@@ -4,7 +4,8 @@
 import { fullTopic } from "./caller.js";
 import { h } from "./dom.js";
 import { feedPage } from "./feeds.js";
-import { field, formDialog, textInput } from "./forms.js";
+import { textInput } from "./forms.js";
+import { commands } from "./parts.js";
 import { exportMessages } from "./replay.js";
 import { count, link, some } from "./words.js";
 
@@ -16,7 +17,8 @@ import { count, link, some } from "./words.js";
 /** @type {import("./feeds.js").Kind<Stream>} */
 const STREAMS = {
   name: "stream", title: "Streams", about: "Stored messages that any number of readers can replay",
-  example: "dunlin streams add history --topic 'sensors/#' --max-age 1d", contents: "messages",
+  example: "dunlin streams add history --topic 'sensors/#' --max-age 1d",
+  declare: { operation: "declare_stream" }, update: { operation: "update_stream" }, remove: { operation: "delete_stream" },
   settings: [
     { key: "max_age", label: "Maximum age", initial: "7d" },
     { key: "max_bytes", label: "Maximum size", initial: "unlimited" },
@@ -34,20 +36,22 @@ const STREAMS = {
     ["Offsets", messages && !partitions ? `${count(first)} to ${count(next - 1)}` : null], ["Delivered", count(delivered)],
   ],
   tools: ({ name, messages }) => [
-    h("button", { disabled: !messages, onclick: askForTopic }, "Topic history …"),
-    h("button", { disabled: !messages, onclick: () => exportMessages(name) }, "Export"),
+    h("h3", "Replay"), h("p", "Subscribe with a start such as earliest, last or 1h:"),
+    commands(`dunlin sub -v -t '$stream/${name}@earliest'`),
+    messages > 0 && [historyForm(name), h("div.tools", h("button", { onclick: () => exportMessages(name) }, "Export"))],
   ],
 };
 
 /** @param {AbortSignal} signal */
 export const streams = (signal) => feedPage(STREAMS, signal);
 
-/** Opens the history of a topic. The page Topics doesn't list topics that have only stored messages. */
-const askForTopic = () => formDialog({
-  title: "Topic history", verb: "Show",
-  content: [field("Topic", textInput("topic", { pattern: "[^+#]+", title: "Topic name without + or #" }))],
-  async send({ topic }) {
-    location.hash = link("topics", fullTopic(topic));
-    return "";
-  },
-});
+/** Asks for a topic, because the page Topics doesn't list those that have only stored messages. @param {string} stream */
+function historyForm(stream) {
+  /** @param {SubmitEvent & { target: HTMLFormElement }} event */
+  function onsubmit(event) {
+    event.preventDefault();
+    location.hash = link("topics", fullTopic(event.target.topic.value), stream);
+  }
+  const topic = textInput("topic", { placeholder: "Topic", "aria-label": "Topic", pattern: "[^+#]+", title: "Topic name without + or #" });
+  return h("form.add", { onsubmit, "data-id": stream }, topic, h("button", "Show history"));
+}
