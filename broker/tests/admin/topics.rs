@@ -120,6 +120,8 @@ fn recent_values_name_their_publishers_and_omit_refused_messages() {
     });
     let publishers = column(&answer["values"], "client_id");
     assert_eq!(publishers, json!(["pump", null]));
+    let number = json!([{ "field": "payload", "value": 1.1, "text": "1.10" }]);
+    assert_eq!(answer["values"][1]["numbers"], number);
     assert_eq!(answer["retained"]["payload"], "1.10");
     assert_eq!(
         column(&get(&daemon, "list")["topics"], "topic"),

@@ -1,6 +1,7 @@
 //! API routes for messages: publishing, retained messages, and live views of topics, packets and dropped messages.
 
 pub mod drops;
+pub mod numbers;
 pub mod payload;
 pub mod publish;
 mod publisher;

@@ -1,10 +1,11 @@
-//! Topics with their rates and recent values.
+//! Topics with their rates, and their recent and stored values.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::feeds::StreamMessage;
 use crate::messages::Payload;
-use crate::operation::{Events, Operation};
+use crate::operation::{Audit, Events, Operation};
 use crate::parameter::{FILTER, LIMIT, NODE, Parameter, ParameterType};
 
 pub const WATCH: Operation<(), Events<TopicEvent>> = Operation::get(
@@ -40,6 +41,36 @@ pub const VALUES: Operation<(), TopicValues> = Operation::get(
 .parameters(&[TOPIC, LIMIT])
 .on_all_nodes();
 
+pub const STORED_VALUES: Operation<(), StoredValues> = Operation::get(
+    "list_stream_values",
+    "streams/{name}/values",
+    "Numbers in the stored messages of a topic, reduced for a chart",
+)
+.open_to_tenants()
+.parameters(STORED_PARAMETERS)
+.audit(Audit::Export);
+
+const STORED_PARAMETERS: &[Parameter] = &[
+    FILTER,
+    Parameter::text(
+        "field",
+        "Path of a number in JSON payloads, such as `motor.rpm.0`, or `payload` for a plain number; default: the first one found",
+    ),
+    Parameter::new(
+        "start",
+        ParameterType::StreamPosition(false),
+        "First message: `earliest` (default), a time ago such as `1h`, `offset:N`, a date, an RFC 3339 time, or microseconds since 1970",
+    ),
+    Parameter {
+        about: "Maximum number of time intervals, each with up to three points; default 100",
+        ..LIMIT
+    },
+    Parameter {
+        kind: ParameterType::Offsets,
+        about: "Value of `position` in an earlier response, to read only the messages that follow it",
+        ..AFTER
+    },
+];
 const LIST_PARAMETERS: &[Parameter] = &[
     Parameter::text("search", "Part of the topic, in upper or lower case"),
     FILTER,
@@ -153,6 +184,50 @@ responses! {
         pub retain: bool,
         #[serde(flatten)]
         pub content: Payload,
+    } optional {
+        /// Up to 50 numbers in the payload, if it is complete. Only in the `values` of a topic.
+        pub numbers: Option<Vec<PayloadNumber>>,
+    }
+
+    /// Number in a payload.
+    pub struct PayloadNumber {
+        /// Path in a JSON payload, such as `motor.rpm.0`, or `payload` for a plain number.
+        pub field: String,
+        /// The number, rounded to a 64-bit float.
+        pub value: f64,
+        /// The number as it was published, if that has at most 64 characters, and otherwise `value`.
+        pub text: String,
+    }
+
+    /// Numbers in stored messages.
+    pub struct StoredValues {
+        /// Values of `field`, oldest first. Of more than three times `limit`, the lowest, highest and last of each time
+        /// interval remain.
+        pub points: Vec<ChartPoint>,
+        /// Field to which the points belong; null if none was requested or found.
+        pub field: Option<String>,
+        /// Up to 50 fields that have numbers.
+        pub fields: Vec<String>,
+        /// Number of messages that were read.
+        pub messages: u64,
+        /// Number of messages with a number in `field`.
+        pub numbers: u64,
+        /// The last 100 messages that were read, newest first.
+        pub latest: Vec<StreamMessage>,
+        /// False if reading stopped after 3 seconds, before the newest message.
+        pub complete: bool,
+        /// Value of `after` for the remaining messages, and for those that arrive later.
+        pub position: String,
+    }
+
+    /// Number in a stored message.
+    pub struct ChartPoint {
+        /// Time at which the message was accepted, in milliseconds since 1970.
+        pub at: u64,
+        /// The number, rounded to a 64-bit float.
+        pub value: f64,
+        /// The number as it was published, if that has at most 64 characters, and otherwise `value`.
+        pub text: String,
     }
 
     /// Latest message of a topic, with the start of its payload.
@@ -171,5 +246,8 @@ responses! {
         pub count: u64,
         #[serde(flatten)]
         pub content: Payload,
+    } optional {
+        /// Up to 50 numbers in the payload, if it is complete. Only for a `filter` without wildcards.
+        pub numbers: Option<Vec<PayloadNumber>>,
     }
 }

@@ -81,6 +81,39 @@ fn messages_of_a_stream_are_selected_by_filter_start_and_end() {
 }
 
 #[test]
+fn stored_values_keep_the_extremes_and_the_newest_and_continue_on_partitions() {
+    let daemon = Daemon::with("");
+    let settings = json!({ "topics": ["s/#"], "partitions": 3 });
+    declare(&daemon, "streams/log", settings);
+    let mut readings = [r#"{"t": 20, "rpm": 5}"#; 30];
+    readings[7] = r#"{"t": -40}"#;
+    readings[11] = "offline";
+    readings[19] = r#"{"t": 500}"#;
+    readings[29] = r#"{"t": 99.0}"#;
+    publish(&daemon, "s/a", &readings);
+    publish(&daemon, "s/b", &[r#"{"t": 9000}"#]);
+    let values = |query: &str| get(&daemon, &format!("streams/log/values?filter=s/a&{query}"));
+
+    let first = values("limit=1");
+    assert_eq!(
+        column(&first["points"], "text"),
+        json!(["-40", "500", "99.0"])
+    );
+    let found = ["field", "fields", "messages", "numbers", "complete"].map(|name| &first[name]);
+    assert_eq!(json!(found), json!(["t", ["t", "rpm"], 30, 29, true]));
+    assert_eq!(first["latest"][0]["payload"], readings[29]);
+    assert_eq!(values("field=rpm")["numbers"], 26);
+
+    let after = format!(
+        "start=1h&after={}",
+        first["position"].as_str().expect("a position")
+    );
+    assert_eq!(values(&after)["messages"], 0);
+    publish(&daemon, "s/a", &[r#"{"t": 7}"#]);
+    assert_eq!(column(&values(&after)["points"], "value"), json!([7.0]));
+}
+
+#[test]
 fn pages_cut_payloads_and_json_lines_do_not() {
     let daemon = Daemon::with("");
     declare(&daemon, "streams/log", json!({ "topics": ["a"] }));

@@ -1,5 +1,8 @@
 //! `streams/{name}/messages`: stored messages of a stream, as pages or as JSON Lines.
 
+mod reduction;
+pub mod values;
+
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -9,6 +9,7 @@ use dunlin_session::Message;
 use dunlin_topic::SubscriptionBuf;
 use tokio::time::sleep;
 
+use super::numbers;
 use super::payload::payload_preview;
 use super::sparkplug::Decoder;
 use crate::call::Call;
@@ -26,6 +27,7 @@ const MAX_COUNTED_TOPICS: usize = 100_000;
 
 pub async fn stream_topics(call: &Call) -> Answer<Stream<TopicEvent>> {
     let filter = tenant_scope::filter(&call.caller, call.text("filter").unwrap_or("#"))?;
+    let is_single_topic = !filter.contains(['+', '#']);
     let Ok(subscription) = SubscriptionBuf::new(filter) else {
         let what = "filter: must be a topic filter, such as sensors/%23";
         return Err(reply::bad_request(what));
@@ -57,6 +59,9 @@ pub async fn stream_topics(call: &Call) -> Answer<Stream<TopicEvent>> {
             let mut decoder = Decoder::new(&router);
             for it in &mut topics {
                 decoder.annotate(&it.topic, &mut it.content, it.bytes);
+                if is_single_topic {
+                    it.numbers = numbers::list(&it.content, it.bytes);
+                }
             }
             if !topics.is_empty() {
                 sender.send(&TopicEvent::Topics(topics)).await;
@@ -74,5 +79,6 @@ fn describe(message: &Message, at: u64, count: u64) -> LiveTopic {
         at,
         count,
         content: payload_preview(message.payload()),
+        numbers: None,
     }
 }

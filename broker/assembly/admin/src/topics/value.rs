@@ -17,6 +17,7 @@ pub fn from_topic_history(node: &str, value: &RecentValue, now: ClockReading) ->
         qos: value.qos as u8,
         retain: value.retain,
         content: payload_excerpt(&value.payload, value.payload_bytes),
+        numbers: None,
     }
 }
 

@@ -9,6 +9,7 @@ use dunlin_topic::TopicName;
 use super::value::{self, rounded};
 use crate::call::Call;
 use crate::http::reply::Answer;
+use crate::messages::numbers;
 use crate::messages::retained::{fetch, get_unexpired};
 use crate::messages::sparkplug::Decoder;
 use crate::peers::replies::NodeReplies;
@@ -65,5 +66,8 @@ pub fn merge(answers: NodeReplies) -> Answer<TopicValues> {
     whole.bytes_per_second = rounded(whole.bytes_per_second);
     whole.values.sort_by_key(|value| Reverse(value.at));
     whole.values.truncate(limit);
+    for value in &mut whole.values {
+        value.numbers = numbers::list(&value.content, value.bytes);
+    }
     Ok(TopicValues { missing, ..whole })
 }
