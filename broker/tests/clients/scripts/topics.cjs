@@ -1,5 +1,5 @@
-// Uses the pages Topics and Messages with many topics and unusual payloads. Fails if the browser's console shows
-// anything.
+// Uses the pages Topics and Messages with many topics, unusual payloads and stored values. Fails if the browser's
+// console shows anything.
 //
 // Arguments: URL of the dashboard and MQTT URL of the broker.
 "use strict";
@@ -70,17 +70,18 @@ async function inspect(page) {
   await page.shows(/Value[^]*Recent values\s+[\d:]+\s+2\d\.\d\d\s+thermometer/);
   await page.capture("topic-values");
   await page.open(url + "#topics/" + encodeURIComponent(CONFIG));
-  await page.shows(/Retained[^]*serial\s+9007199254740993\s+price\s+1\.10\s+big\s+1e400\s+b\s+2\s+b\s+3\s+motor/);
-  const indents = await page.call(() => ["motor", "rpm", "0"].map((key) => [...document.querySelectorAll(".indented dt")]
+  await page.shows(/Retained[^]*serial\s+9007199254740993\s+price\s+1\.10\s+big\s+1e400\s+b\s+2\s+b\s+3\s+motor\s+rpm\s+\[1, 2\]/);
+  const indents = await page.call(() => ["motor", "rpm"].map((key) => [...document.querySelectorAll(".indented dt")]
     .find((term) => term.textContent === key).getBoundingClientRect().left));
-  assert(indents[0] < indents[1] && indents[1] < indents[2], `nested JSON is not indented: ${indents}`);
+  assert(indents[0] < indents[1], `nested JSON is not indented: ${indents}`);
   await page.capture("topic-json");
   await page.click(".current button", "Raw");
   assert.equal(await page.until("the raw payload", () => document.querySelector("dialog pre").textContent), EXACT);
   await page.click("dialog button", "Done");
   await page.click("button", "Delete retained");
-  await page.click("dialog button[value=yes]");
-  await page.shows(/Latest[^]*empty/);
+  await page.shows(`1 retained message with ${EXACT.length}\u00a0bytes is lost.`);
+  await page.click("dialog button.main");
+  await page.until("the empty message", () => document.querySelector(".current .payload").textContent === "empty");
 }
 
 async function decodeSparkplug(page) {
@@ -120,14 +121,85 @@ async function receive(page) {
   await page.capture("raw-payload");
 }
 
+/** Submits a form with these values, or these states of its checkboxes. */
+const submit = (page, selector, values) => page.call((selector, values) => {
+  const form = document.querySelector(selector);
+  for (const [name, value] of Object.entries(values)) form.elements[name][value === true ? "checked" : "value"] = value;
+  form.requestSubmit();
+}, selector, values);
+
+async function subscribe(page, sensor) {
+  await page.click("dialog button", "Done");
+  await page.click("button", "Resume");
+  await page.click("button[aria-label='Unsubscribe from home/#']");
+  await submit(page, "form.add", { filter: "$share/group/notes" });
+  await page.shows("The broker rejected the subscription to $share/group/notes");
+  await sensor.publishAsync("notes/kept", "Old", { qos: 1, retain: true });
+  await submit(page, "form.add", { filter: "notes/#" });
+  await page.shows(/notes\/kept\s+Old/);
+  const chips = await page.call(() => [...document.querySelectorAll(".chips li")].map((chip) => chip.textContent));
+  assert.deepEqual(chips, ["3notes/#×"], "a rejected subscription is gone, and no label is used twice");
+
+  await submit(page, "form.publisher", { topic: "notes/kept", payload: "", retain: true });
+  await page.shows(/An empty retained message deletes the value[^]*1 retained message with 3\sbytes is lost/);
+  await page.click("dialog button.main");
+  await page.shows("notes/kept has no retained message now.");
+
+  for (let i = 0; i < 200; i++) sensor.publish("notes/filler", "x");
+  await sensor.publishAsync("notes/" + "long".repeat(200), '{"Levels":[5,7,9]}');
+  await page.shows(/Only the latest 200 of [\d,]+ messages[^]*Levels\s+\[5, 7, 9\]/);
+  await page.press("/");
+  await page.type(" LEVELS ");
+  await page.until("one message", () => document.querySelectorAll(".stream li a").length === 1);
+  await page.send("Emulation.setDeviceMetricsOverride", { width: 1280, height: 800, deviceScaleFactor: 1, mobile: false });
+  const [height, width] = await page.call(() =>
+    [document.querySelector(".stream li").offsetHeight, document.querySelector(".stream .payload").offsetWidth]);
+  assert(height < 200 && width > 300, `the row is ${height} px tall, and its payload ${width} px wide`);
+}
+
+async function declare(name, settings) {
+  const headers = { Authorization: "Bearer " + process.env.ADMIN_TOKEN, "Content-Type": "application/json" };
+  const response = await fetch(`${url}api/v1/streams/${name}`, { method: "PUT", headers, body: JSON.stringify(settings) });
+  assert(response.ok, await response.text());
+}
+
+async function chartStoredValues(page, sensor) {
+  const send = (payload) => sensor.publishAsync("tank/level", String(payload), { qos: 1 });
+  await declare("older", { topics: ["tank/#"] });
+  const brief = await mqtt.connectAsync(broker, { protocolVersion: 5 });
+  await brief.publishAsync("tank/level", "1", { qos: 1, properties: { messageExpiryInterval: 1 } });
+  await brief.endAsync();
+  await send(2);
+  await declare("split", { topics: ["tank/#"], partitions: 4 });
+  await Promise.all(Array.from({ length: 1200 }, (_, i) => send({ 333: -40, 777: 500, 1199: 99 }[i] ?? 20 + i % 3)));
+  const showsValue = (value) => page.until("the value " + value, (value) => document.querySelector(".key b").textContent === value, value);
+
+  await page.open(`${url}#topics/${encodeURIComponent("tank/level")}/split`);
+  await page.shows("1,200 messages from the stream split. The chart has the lowest, highest and last value");
+  await showsValue("99");
+  const [low, high] = await page.call(() => [".low", ".high"].map((end) => +document.querySelector(end).textContent));
+  assert(low <= -40 && high >= 500, `the axis from ${low} to ${high} lacks an extreme`);
+  for (const value of ["7.50", "8"]) {
+    await send(value);
+    await showsValue(value);
+  }
+  await page.shows("1,202 messages from the stream split.");
+
+  while ((await getJson(url + "api/v1/streams/older/messages?limit=1")).messages[0].payload === "1") await sleep(100);
+  await page.open(url + "#streams/older");
+  await page.click("button", "Export");
+  await page.shows("It has 1,203 messages. Left out: 1 expired message.");
+}
+
 async function main() {
-  const stop = await publish();
+  const stop = await publish(), sensor = await mqtt.connectAsync(broker, { clientId: "sensor" });
   await withPage(async (page) => {
     await page.look({});
-    for (const step of [browse, inspect, decodeSparkplug, receive]) await step(page);
+    for (const step of [browse, inspect, decodeSparkplug, receive, subscribe, chartStoredValues]) await step(page, sensor);
     assert.deepEqual(page.output, []);
   });
   await stop();
+  await sensor.endAsync(true);
   console.log("ok");
 }
 

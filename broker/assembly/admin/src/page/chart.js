@@ -14,19 +14,21 @@ const WIDTH = 300, HEIGHT = 100;
  * With `time(index)` instead of `age`, the chart gets a time axis. `marks()` returns ranges of indexes to highlight. If
  * `zero` is set, the value axis begins at 0, and outliers are cut off at the top and shown as dots. `position(index)`
  * returns the place of a value from 0 at the left to 1 at the right; by default, values have equal distances.
+ * `label(index)` returns the text of a value for the legend, in place of `format`.
  * @param {string} title
  * @param {{ name?: string, values: (number | null)[] }[]} lines
  * @param {{ format?: (value: number) => string, zero?: boolean, age?: (back: number) => number,
- *   time?: (index: number) => number, marks?: () => number[][], position?: (index: number) => number }} [options]
+ *   time?: (index: number) => number, marks?: () => number[][], position?: (index: number) => number,
+ *   label?: (index: number) => string | undefined }} [options]
  */
-export function chart(title, lines, { format = count, zero = true, age = (back) => back, time, marks, position } = {}) {
+export function chart(title, lines, { format = count, zero = true, age = (back) => back, time, marks, position, label } = {}) {
   const values = lines.map(() => h("b")), paths = lines.map((_, i) => h("path.line-" + i));
   const area = h("path.area"), cursor = h("path.cursor"), marked = h("path.marked"), starts = h("path.starts");
   const outliers = h("path.outliers"), ticks = time ? [0, 0.5, 1].map((part) => [part, h("span")]) : [];
   const when = h("time"), high = h("span.high"), low = h("span.low");
   const last = () => lines[0].values.length - 1;
   const text = (value) => (value === null || value === undefined ? "–" : format(value));
-  const place = position ?? ((at) => at / Math.max(last(), 1));
+  const place = (at) => Math.min(Math.max(position?.(at) ?? at / Math.max(last(), 1), 0), 1);
   let chosen = null;
 
   function draw() {
@@ -37,7 +39,7 @@ export function chart(title, lines, { format = count, zero = true, age = (back) 
     const at = Math.min(chosen ?? last(), last());
     lines.forEach((line, i) => {
       paths[i].setAttribute("d", runs(line.values).map((run) => shape(run, x, y)).join(""));
-      values[i].textContent = text(line.values[at]);
+      values[i].textContent = label?.(at) ?? text(line.values[at]);
     });
     area.setAttribute("d", !zero ? "" : runs(lines[0].values)
       .map((run) => shape(run, x, y) + `V${HEIGHT}H${x(run[0][0])}Z`).join(""));
@@ -47,7 +49,7 @@ export function chart(title, lines, { format = count, zero = true, age = (back) 
     starts.setAttribute("d", ranges.map(([start]) => `M${start} 0V${HEIGHT}`).join(""));
     outliers.setAttribute("d", lines.flatMap((line) =>
       line.values.map((value, index) => (value > to ? `M${x(index)} 0h0` : ""))).join(""));
-    for (const [part, label] of ticks) label.textContent = part < 1 ? clock(time(part * last())).slice(0, 5) : "now";
+    for (const [part, tick] of ticks) tick.textContent = part < 1 ? clock(time(part * last())).slice(0, 5) : "now";
     if (chosen !== null) when.textContent = moment(time?.(at) ?? Date.now() - age(last() - at) * 1000);
     else if (peak > to) when.textContent = "peak " + format(peak);
     else when.textContent = !time && last() > 0 ? "last " + span(age(last())) : "";
@@ -61,7 +63,7 @@ export function chart(title, lines, { format = count, zero = true, age = (back) 
   const plot = h("div.plot", { tabindex: "0", role: "img", "aria-label": title + ". Arrow keys read values." },
     h("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" },
       h("path.grid", { d: "M0 0H300M0 50H300M0 100H300" }), area, marked, paths, starts, outliers, cursor),
-    high, low, time && h("div.ticks", ticks.map(([, label]) => label)));
+    high, low, time && h("div.ticks", ticks.map(([, tick]) => tick)));
   plot.onpointermove = ({ clientX }) => {
     const { left, width } = plot.firstChild.getBoundingClientRect();
     const distances = lines[0].values.map((_, at) => Math.abs(place(at) - (clientX - left) / width));

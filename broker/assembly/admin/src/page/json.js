@@ -12,15 +12,6 @@
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\]]|[^\s,:{}[\]"]+/g;
 
 /**
- * Returns the source text of the values in a container by their paths, such as `motor.celsius`.
- * @type {(container: Container, depth?: number) => [string, string][]}
- */
-export const leaves = ({ entries }, depth = 4) => entries.flatMap(([key, value]) => {
-  if (typeof value === "string") return [[key, value]];
-  return depth > 1 ? leaves(value, depth - 1).map(([path, text]) => /** @type {[string, string]} */ ([`${key}.${path}`, text])) : [];
-});
-
-/**
  * Parses a JSON object or array. Returns null for all other texts.
  * @param {string} text
  * @returns {Container | null}

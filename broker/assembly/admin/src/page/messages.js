@@ -2,20 +2,24 @@
 
 import { fullTopic } from "./caller.js";
 import { fill, h, throttled } from "./dom.js";
-import { connection, inbox, subscribe, unsubscribe } from "./inbox.js";
-import { heading, notify, search, topicText } from "./parts.js";
+import { MAX_MESSAGES, connection, inbox } from "./inbox.js";
+import { searchField } from "./lists.js";
+import { heading, topicText, warning } from "./parts.js";
 import { fromBytes, preview, rawButton } from "./payload.js";
 import { publisher } from "./publisher.js";
-import { clock, count, link } from "./words.js";
+import { clock, count, link, moment, shortened, withoutMiddle } from "./words.js";
 
 /** HTML pattern of valid topic filters. */
 const FILTER = "#|([^+#\\/]*|\\+)(\\/([^+#\\/]*|\\+))*(\\/#)?";
+const TINTS = "ABCDEF";
+
+/** Creates the label of a subscription. */
+const badge = (id) => h("span.badge.tint-" + TINTS[(id - 1) % TINTS.length], id);
 
 export function messages(signal) {
   const client = connection();
-  const about = h("span"), stream = h("ol.stream"), chips = h("ul.chips");
-  const text = search("Find in messages", () => draw()), pause = h("button", { onclick: togglePause });
-  const badge = (letter) => h("span.badge.tint-" + letter, letter);
+  const about = h("span"), notes = h("div.notes"), list = h("ol"), chips = h("ul.chips"), rejections = h("div.notes", { role: "alert" });
+  const search = searchField("Find topic or payload", () => draw()), pause = h("button", { onclick: togglePause });
   /** Messages shown while the list is paused (otherwise null), and the number of messages received before the pause. */
   let pausedMessages = null, receivedBefore = 0;
   /** List rows by message. Messages never change, so their rows are reused. */
@@ -29,42 +33,43 @@ export function messages(signal) {
     draw();
   }
   const draw = throttled(() => {
-    const { subscriptions, received } = inbox, searchText = text.value;
+    const { received } = inbox, total = pausedMessages ? receivedBefore : received;
     fill(about, client.connected ? `MQTT client connected to ${client.url} as ${client.client_id}`
       : client.problem || "Connecting …");
     pause.textContent = pausedMessages ? `Resume (${count(received - receivedBefore)} new)` : "Pause";
     pause.disabled = !received;
-    fill(chips, subscriptions.map(chip));
-    const found = (pausedMessages ?? inbox.messages).filter((one) =>
-      !searchText || one.topic.includes(searchText) || payloadOf(one).text?.includes(searchText));
+    fill(chips, [...client.subscriptions].map(chip));
+    fill(rejections, client.rejections.map(warning));
+    fill(notes, client.lostAt > 0 && warning(`The connection was lost at ${moment(client.lostAt)}, so messages may be missing.`),
+      total > MAX_MESSAGES && h("p", `Only the latest ${MAX_MESSAGES} of ${count(total)} messages are listed and searched.`));
+    const found = (pausedMessages ?? inbox.messages).filter((one) => !search.text() || search.matches(one.topic, payloadOf(one).text));
     for (const one of found) if (!rows.has(one)) rows.set(one, row(one));
-    fill(stream, found.map((one) => rows.get(one)), !found.length && h("li.nothing",
-      received ? `No message matches "${searchText}".`
-        : subscriptions.length ? "Waiting for messages."
+    fill(list, found.map((one) => rows.get(one)), !found.length && h("li.nothing",
+      received ? `No message matches "${search.text()}".`
+        : client.subscriptions.size ? "Waiting for messages."
           : "Subscribe to a topic filter to see messages. # matches all topics."));
   });
-  const chip = ({ filter, letter }) => h("li", { "data-id": filter }, badge(letter), h("code", filter),
-    h("button", { "aria-label": "Unsubscribe from " + filter, onclick: () => unsubscribe(filter) }, "×"));
+  const chip = ([filter, id]) => h("li", { "data-id": id }, badge(id), h("code", shortened(filter)),
+    h("button", { "aria-label": "Unsubscribe from " + shortened(filter), onclick: () => client.unsubscribe(filter) }, "×"));
   function row(message) {
-    const { number, topic, retain, qos, at, letters } = message, payload = payloadOf(message);
-    const notes = [retain && "retained", qos > 0 && "QoS " + qos].filter(Boolean).join(", ");
-    return h("li", { "data-id": number }, h("time", clock(at)), h("span.badges", letters.map(badge)),
-      h("a", { href: link("topics", topic), "data-row": "" }, topicText(topic)),
-      h("span.value", preview(payload), notes && h("small", notes), rawButton(topic, () => payload)));
+    const { number, topic, retain, qos, at, properties } = message, payload = payloadOf(message);
+    const flags = [retain && "retained", qos > 0 && "QoS " + qos].filter(Boolean).join(", ");
+    return h("li", { "data-id": number }, h("time", clock(at)), h("span.badges", properties.subscription_ids?.map(badge)),
+      h("a", { href: link("topics", topic), "data-row": "" }, topicText(withoutMiddle(topic, 120))),
+      h("span.value", preview(payload), flags && h("small", flags), rawButton(topic, () => payload)));
   }
-  async function submit(event) {
+  function submit(event) {
     event.preventDefault();
-    const field = event.target.elements.filter, filter = fullTopic(field.value);
-    field.value = "";
-    if (!await subscribe(filter)) notify("The maximum is six subscriptions.");
+    client.subscribe(fullTopic(filter.value));
+    filter.value = "";
   }
   inbox.changed = draw;
   signal.addEventListener("abort", () => { inbox.changed = () => {}; });
   draw();
   const filter = h("input", { name: "filter", placeholder: "water/#", "aria-label": "Topic filter", required: true,
     autocomplete: "off", pattern: FILTER, title: "+ matches one level, # at the end matches all remaining levels" });
-  const panel = h("aside.panel", h("h2", "Subscriptions"), chips,
+  const panel = h("aside.panel", h("h2", "Subscriptions"), chips, rejections,
     h("form.add", { onsubmit: submit }, filter, h("button", "Subscribe")), publisher());
   // The panel comes first for the keyboard, because the list has two tab stops for each message and keeps growing.
-  return { body: [heading("Messages", about, text, pause), h("div.split", panel, stream)] };
+  return { body: [heading("Messages", about, search.node, pause), h("div.split", panel, h("div.stream", notes, list))] };
 }

@@ -2,7 +2,7 @@
 // session with the same subscriptions.
 
 import { Decoder, encode } from "./packets.js";
-import { RequestError } from "./words.js";
+import { shortened } from "./words.js";
 
 /**
  * Keep Alive and interval between PINGREQ packets, in seconds. Browsers may run timers of background tabs only once a
@@ -11,6 +11,7 @@ import { RequestError } from "./words.js";
 const KEEP_ALIVE = 180, PING = 60;
 const RETRY_SECONDS = [1, 2, 4, 8, 16];
 
+const MALFORMED = [0x81, 0x82, 0x8f];
 const REASONS = {
   0x81: "malformed packet", 0x82: "protocol error", 0x86: "invalid user name or password",
   0x87: "not authorized", 0x88: "server unavailable", 0x8b: "server shutting down",
@@ -24,44 +25,57 @@ export class Client {
   /** Whether the client is connected. If not, `problem` describes the last error. */
   connected = false;
   problem = "";
+  /** Time at which the last connection was lost, if there were subscriptions. */
+  lostAt = 0;
+  /** Subscription identifiers by topic filter. The broker adds them to matching messages. No identifier is used twice. */
+  subscriptions = new Map();
+  /** Describes the subscriptions that the broker has rejected since the last call of `subscribe`. */
+  rejections = [];
 
   #socket = null;
   #decoder = null;
   #limits = {};
   #failed = 0;
-  /** Subscription identifiers by topic filter. */
-  #subscriptions = new Map();
-  /** Requests that wait for a response from the broker, by packet ID. */
+  /** Topic filters that wait for SUBACK, by packet ID. */
   #pending = new Map();
-  #lastId = 0;
+  #lastPacketId = 0;
+  #lastSubscriptionId = 0;
   /** Packet IDs of QoS 2 messages that the broker may still resend. */
   #received = new Set();
 
-  /**
-   * Connects to the broker. `stateChanged` is called when `connected` or `problem` changes, and `message` for each
-   * PUBLISH.
-   */
+  /** Connects to the broker. `stateChanged` is called when a public field changes, and `message` for each PUBLISH. */
   constructor(url, { client_id, user, password }, { stateChanged, message }) {
     Object.assign(this, { url, client_id, user, password, stateChanged, message });
     this.#open();
   }
 
-  /**
-   * Subscribes to a topic filter. The broker adds the subscription identifier `id` to matching messages. If the client
-   * is not connected, it subscribes as soon as it is.
-   */
-  async subscribe(filter, id) {
-    this.#subscriptions.set(filter, id);
-    if (this.connected) await this.#subscribe(filter, id);
+  /** Subscribes to a topic filter. If the client is not connected, it subscribes as soon as it is. */
+  subscribe(filter) {
+    if (this.subscriptions.has(filter)) return;
+    this.rejections = [];
+    this.subscriptions.set(filter, ++this.#lastSubscriptionId);
+    if (this.connected) this.#subscribe(filter);
+    this.stateChanged();
   }
 
-  async unsubscribe(filter) {
-    if (this.#subscriptions.delete(filter) && this.connected) await this.#request({ type: "UNSUBSCRIBE", filter });
+  unsubscribe(filter) {
+    if (this.subscriptions.delete(filter) && this.connected) this.#send({ type: "UNSUBSCRIBE", id: this.#nextPacketId(), filter });
+    this.stateChanged();
   }
 
   /** Sends SUBSCRIBE for a topic filter, with QoS 2 and the option Retain As Published. */
-  #subscribe(filter, id) {
-    return this.#request({ type: "SUBSCRIBE", filter, options: 2 | 8, properties: { subscription_ids: [id] } });
+  #subscribe(filter) {
+    const id = this.#nextPacketId();
+    const packet = { type: "SUBSCRIBE", id, filter, options: 2 | 8, subscriptionId: this.subscriptions.get(filter) };
+    if (encode(packet).length > this.#limits.maximum_packet_size) return this.#reject(filter, "the filter is too long");
+    this.#pending.set(id, filter);
+    this.#send(packet);
+  }
+
+  #reject(filter, cause) {
+    this.subscriptions.delete(filter);
+    this.rejections.push(`The broker rejected the subscription to ${shortened(filter)}: ${cause}.`);
+    this.stateChanged();
   }
 
   #open() {
@@ -87,8 +101,7 @@ export class Client {
     const { connected } = this;
     this.connected = false;
     this.problem ||= connected ? "The connection was closed." : "Cannot connect to " + this.url;
-    const error = new RequestError("The broker may not have received the request: " + this.problem);
-    for (const { reject } of this.#pending.values()) reject(error);
+    if (connected && this.subscriptions.size) this.lostAt = Date.now();
     this.#pending.clear();
     this.stateChanged();
     setTimeout(() => this.#open(), RETRY_SECONDS[Math.min(this.#failed++, RETRY_SECONDS.length - 1)] * 1000);
@@ -108,9 +121,12 @@ export class Client {
       case "PUBREL":
         this.#received.delete(id);
         return this.#send({ type: "PUBCOMP", id });
-      case "SUBACK": case "UNSUBACK":
-        return this.#finish(packet);
+      case "SUBACK":
+        if (code >= 0x80) this.#reject(this.#pending.get(id), reason(packet));
+        return this.#pending.delete(id);
       case "DISCONNECT":
+        // A malformed filter would end each further connection too.
+        if (MALFORMED.includes(code) && this.#pending.size) this.#reject([...this.#pending.values()][0], reason(packet));
         return this.#fail("The broker closed the connection: ", packet);
     }
   }
@@ -122,7 +138,7 @@ export class Client {
     const seconds = Math.min(PING, (limits.server_keep_alive || KEEP_ALIVE) / 2), socket = this.#socket;
     const ping = setInterval(() => (socket.readyState === WebSocket.OPEN ? this.#send({ type: "PINGREQ" })
       : clearInterval(ping)), seconds * 1000);
-    for (const [filter, id] of this.#subscriptions) this.#subscribe(filter, id);
+    for (const filter of this.subscriptions.keys()) this.#subscribe(filter);
     this.stateChanged();
   }
 
@@ -131,31 +147,12 @@ export class Client {
     this.#socket.close();
   }
 
-  /** Sends a packet and waits for the broker's response. */
-  #request(packet) {
-    do this.#lastId = (this.#lastId % 65535) + 1; while (this.#pending.has(this.#lastId));
-    const id = this.#lastId;
-    return new Promise((resolve, reject) => {
-      this.#pending.set(id, { resolve, reject });
-      try { this.#send({ ...packet, id }); } catch (error) {
-        this.#pending.delete(id);
-        reject(error);
-      }
-    });
-  }
-
-  #finish(packet) {
-    const pending = this.#pending.get(packet.id);
-    this.#pending.delete(packet.id);
-    if (packet.code >= 0x80) pending?.reject(new RequestError("The broker rejected the request: " + reason(packet)));
-    else pending?.resolve();
+  #nextPacketId() {
+    this.#lastPacketId = (this.#lastPacketId % 65535) + 1;
+    return this.#lastPacketId;
   }
 
   #send(packet) {
-    const bytes = encode(packet), limit = this.#limits.maximum_packet_size;
-    if (bytes.length > limit) {
-      throw new RequestError(`The packet has ${bytes.length} bytes, but the broker accepts at most ${limit}.`);
-    }
-    this.#socket.send(bytes);
+    this.#socket.send(encode(packet));
   }
 }

@@ -3,20 +3,16 @@
 const TYPES = ["", "CONNECT", "CONNACK", "PUBLISH", "PUBACK", "PUBREC", "PUBREL", "PUBCOMP", "SUBSCRIBE", "SUBACK",
   "UNSUBSCRIBE", "UNSUBACK", "PINGREQ", "PINGRESP", "DISCONNECT"];
 
-/** Name and data type of each MQTT property, by identifier [MQTT-5 2.2.2.2]. */
+/** Name and data type of each MQTT property that this client can receive, by identifier [MQTT-5 2.2.2.2]. */
 const PROPERTIES = {
   0x01: ["payload_format", "byte"], 0x02: ["expiry_seconds", "four"], 0x03: ["content_type", "text"],
   0x08: ["response_topic", "text"], 0x09: ["correlation_data", "binary"], 0x0b: ["subscription_ids", "variable"],
   0x11: ["session_expiry", "four"], 0x12: ["assigned_client_id", "text"], 0x13: ["server_keep_alive", "two"],
-  0x15: ["auth_method", "text"], 0x16: ["auth_data", "binary"], 0x17: ["request_problem", "byte"],
-  0x18: ["will_delay", "four"], 0x19: ["request_response", "byte"], 0x1a: ["response_information", "text"],
   0x1c: ["server_reference", "text"], 0x1f: ["reason", "text"], 0x21: ["receive_maximum", "two"],
-  0x22: ["topic_alias_maximum", "two"], 0x23: ["topic_alias", "two"], 0x24: ["maximum_qos", "byte"],
-  0x25: ["retain_available", "byte"], 0x26: ["user_properties", "pair"], 0x27: ["maximum_packet_size", "four"],
-  0x28: ["wildcards_available", "byte"], 0x29: ["subscription_ids_available", "byte"],
-  0x2a: ["shared_available", "byte"],
+  0x22: ["topic_alias_maximum", "two"], 0x24: ["maximum_qos", "byte"], 0x25: ["retain_available", "byte"],
+  0x26: ["user_properties", "pair"], 0x27: ["maximum_packet_size", "four"], 0x28: ["wildcards_available", "byte"],
+  0x29: ["subscription_ids_available", "byte"], 0x2a: ["shared_available", "byte"],
 };
-const IDS = Object.fromEntries(Object.entries(PROPERTIES).map(([id, [name, kind]]) => [name, [+id, kind]]));
 /** Properties that may occur several times in a packet. Their values are stored as lists. */
 const LISTS = ["subscription_ids", "user_properties"];
 
@@ -24,12 +20,9 @@ const utf8 = new TextEncoder();
 
 // Encoders for the data types of MQTT. They return nested arrays of bytes, which the function `bytes` joins.
 const two = (number) => [number >> 8, number & 255];
-const four = (number) => [number >>> 24, (number >> 16) & 255, (number >> 8) & 255, number & 255];
 const binary = (bytes) => [two(bytes.length), bytes];
 const text = (string) => binary(utf8.encode(string));
 const variable = (number) => (number < 128 ? [number] : [(number % 128) | 128, ...variable(Math.floor(number / 128))]);
-const pair = ([name, value]) => [text(name), text(value)];
-const WRITE = { byte: (number) => number, two, four, variable, binary, text, pair };
 
 function bytes(...parts) {
   const flat = parts.flat(Infinity);
@@ -42,23 +35,18 @@ function bytes(...parts) {
   return joined;
 }
 
-function properties(values = {}) {
-  const given = Object.entries(values).filter(([, value]) => value !== undefined && value !== "");
-  const written = bytes(given.map(([name, value]) => {
-    const [id, kind] = IDS[name];
-    return (LISTS.includes(name) ? value : [value]).map((one) => [id, WRITE[kind](one)]);
-  }));
-  return [variable(written.length), written];
-}
-
+const NO_PROPERTIES = 0, SUBSCRIPTION_ID = 0x0b;
 const BODIES = {
-  CONNECT: ({ client_id, user, password, keep_alive, properties: values }) => [text("MQTT"), 5,
-    2 | (user ? 128 : 0) | (password ? 64 : 0), two(keep_alive), properties(values), text(client_id),
+  CONNECT: ({ client_id, user, password, keep_alive }) => [text("MQTT"), 5,
+    2 | (user ? 128 : 0) | (password ? 64 : 0), two(keep_alive), NO_PROPERTIES, text(client_id),
     user ? text(user) : [], password ? text(password) : []],
-  SUBSCRIBE: ({ id, filter, options, properties: values }) => [two(id), properties(values), text(filter), options],
-  UNSUBSCRIBE: ({ id, filter }) => [two(id), properties(), text(filter)],
+  SUBSCRIBE({ id, filter, options, subscriptionId }) {
+    const properties = [SUBSCRIPTION_ID, ...variable(subscriptionId)];
+    return [two(id), properties.length, properties, text(filter), options];
+  },
+  UNSUBSCRIBE: ({ id, filter }) => [two(id), NO_PROPERTIES, text(filter)],
   PINGREQ: () => [],
-  DISCONNECT: ({ code = 0 }) => [code, properties()],
+  DISCONNECT: ({ code = 0 }) => [code, NO_PROPERTIES],
 };
 /** Encodes the body of PUBACK, PUBREC and PUBCOMP. */
 const acknowledgement = ({ id }) => two(id);

@@ -5,7 +5,7 @@
 import { h } from "./dom.js";
 import { parseContainer } from "./json.js";
 import { saveFile, showDialog } from "./parts.js";
-import { count, printableLines, some } from "./words.js";
+import { count, printableLines, sentence, shortened, some } from "./words.js";
 
 /**
  * @typedef {object} Payload
@@ -33,6 +33,7 @@ import { count, printableLines, some } from "./words.js";
  * @property {number | null} at
  * @property {string | null} [client_id]
  * @property {string | null} [node]
+ * @property {{ field: string, value: number, text: string }[]} [numbers]
  */
 
 /** Maximum number of JSON entries and of characters that are shown in a row of a list, and in a panel. */
@@ -44,7 +45,6 @@ const MAX_HEX_BYTES = 16 * 1024, MAX_RAW_CHARACTERS = 1024 * 1024;
 const HEX_BYTES_PER_LINE = 8;
 /** Control characters other than white space, which mark valid UTF-8 as binary data. */
 const CONTROL = /[^\P{Cc}\s\u0085]/u;
-const DECIMAL = /^[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?$/i;
 
 /**
  * @param {Uint8Array} data
@@ -62,15 +62,6 @@ export function fromBytes(data, size = data.length) {
 /** @type {(value: ApiValue) => Payload} */
 export const fromApi = ({ payload, payload_base64: base64, bytes, sparkplug }) => ({ sparkplug, ...fromBytes(payload === undefined
   ? Uint8Array.from(atob(base64 ?? ""), (char) => char.charCodeAt(0)) : new TextEncoder().encode(payload), bytes) });
-
-/**
- * Returns the payload as a number for a chart. Returns null if it is no number, or too large to be exact.
- * @param {{ text: string | null }} payload
- */
-export function numberOf({ text }) {
-  const trimmed = text?.trim() ?? "";
-  return DECIMAL.test(trimmed) && Math.abs(+trimmed) <= Number.MAX_SAFE_INTEGER ? +trimmed : null;
-}
 
 /**
  * Shows a payload briefly, for a row of a list.
@@ -91,7 +82,7 @@ export const outline = (payload) => h("div.payload.indented", display(payload, {
  * @param {() => Payload | Promise<Payload>} load
  */
 export const rawButton = (topic, load) => h("button.raw",
-  { type: "button", "aria-label": "Raw payload of " + topic, onclick: async () => showRaw(await load()) }, "Raw");
+  { type: "button", "aria-label": "Raw payload of " + shortened(topic), onclick: async () => showRaw(await load()) }, "Raw");
 
 /**
  * @param {Payload} payload
@@ -109,11 +100,13 @@ function display({ data, text, size, sparkplug }, room) {
   /** @type {(value: import("./json.js").Container | string) => unknown} */
   const nested = (value) => {
     if (typeof value === "string") return cut(value);
-    if (!value.entries.length) return value.isArray ? "[]" : "{}";
+    const values = value.entries.map(([, inner]) => inner);
+    if (value.isArray && values.every((inner) => typeof inner === "string")) return cut(`[${values.join(", ")}]`);
+    if (!values.length) return "{}";
     const shown = [];
     for (const [key, inner] of value.entries) {
       if (room.entries-- <= 0 || room.characters <= 0) break;
-      shown.push(h("div", h("dt", cut(key) || '""'), " ", h("dd", nested(inner)), " "));
+      shown.push(h("div", h("dt", value.isArray ? `[${key}]` : cut(key) || '""'), " ", h("dd", nested(inner)), " "));
     }
     const rest = value.entries.length - shown.length;
     return h("dl.json", shown, rest > 0 && h("div", h("dt", "…"), " ", h("dd", count(rest) + " more")));
@@ -137,7 +130,7 @@ const metricEntry = ({ name, alias, value, historical }) => [
   (name ?? (alias === null ? "unnamed" : "alias " + alias)) + (historical ? " (historical)" : ""), parseContainer(value) ?? value];
 
 /** @param {Sparkplug} sparkplug */
-const sparkplugNote = ({ seq, metrics, truncated, error }) => (error ? error[0].toUpperCase() + error.slice(1) + "." : [
+const sparkplugNote = ({ seq, metrics, truncated, error }) => (error ? sentence(error) : [
   "Sparkplug B", seq !== null && ", sequence number " + seq, ".", truncated && " Only the first metrics are available here.",
   metrics.some(({ name, type }) => name === null || type === null) && " Names or types are missing without a birth certificate.",
   metrics.some(({ type }) => type === null) && " Integers without a type appear unsigned."]);

@@ -1,89 +1,96 @@
 // @ts-check
-// Section of a topic's panel with the time ranges of its stored history.
+// Section of a topic's panel with the values that a stream has stored. The broker reduces them for the chart.
 
 import { get, query } from "./api.js";
-import { fill, h } from "./dom.js";
-import { choice, chosen, icon } from "./parts.js";
-import { exportMessages, Series } from "./replay.js";
-import { link, RequestError, some, span } from "./words.js";
+import { h } from "./dom.js";
+import { view } from "./loading.js";
+import { choice, chosen, warning } from "./parts.js";
+import { exportMessages } from "./replay.js";
+import { MAX_VALUES, valuesSection } from "./values.js";
+import { count, link, some } from "./words.js";
 
-/** @typedef {import("./feed-dialogs.js").Feed} Feed */
+/** @typedef {import("./values.js").Values & { messages: number, numbers: number, complete: boolean, position?: string }} Series */
 
-/** @type {Record<string, number>} Lengths of the time ranges in milliseconds, by their label. */
-const RANGES = { "1 h": 3_600_000, "24 h": 86_400_000, "7 d": 604_800_000, All: Infinity };
-/** Label of the choice that shows the recent values instead of the stream. */
-const LIVE = "Live";
-/** Time in milliseconds that the stream gets to store a new message, and minimum pause between two updates. */
-const UPDATE_DELAY = 500;
+/** @type {Record<string, string>} Values of the parameter `start` by their label. "Live" shows the recent values instead. */
+const RANGES = { Live: "", "1 h": "1h", "24 h": "24h", "7 d": "7d", All: "earliest" };
+/** Number of time intervals in the first part of a series. Each further part has a smaller share of the chart, and gets fewer. */
+const INTERVALS = 300;
+/** A series is read anew after this time in milliseconds, or at this length, because it only grows in between. */
+const RENEWAL_INTERVAL = 300_000, MAX_POINTS = 20_000;
+/** @type {Series} */
+const EMPTY = { points: [], field: null, fields: [], latest: [], messages: 0, numbers: 0, complete: false };
 
 /** Label of the selected range. It stays selected for other topics. */
 let selected = "1 h";
 
 /**
- * Creates the section, which is hidden unless a stream covers the topic. `values` returns the messages of the selected
- * range, newest first, or nothing while the recent values are to be shown. Call `published` for new messages.
+ * Creates the section, which is empty unless a stream has the topic.
  * @param {string} topic
+ * @param {string} named Stream to read. Without it, the section finds one.
  * @param {AbortSignal} signal
- * @param {() => void} changed Called when `values` returns something else.
+ * @param {{ field: string }} wanted Field in the chart, which the recent values share.
+ * @param {() => void} changed Called when `isShown` may return something else.
  */
-export function storedHistory(topic, signal, changed) {
-  const node = h("section.stored", { hidden: true }), status = h("p");
-  /** @type {Series | null} */
-  let series = null;
-  let left = new AbortController(), isOutdated = false;
-  signal.addEventListener("abort", () => left.abort());
-
-  /** @param {string} stream */
-  function offer(stream) {
-    const range = choice("Time range", "range", [LIVE, ...Object.keys(RANGES)], () => {
-      selected = chosen(range);
-      return show(stream);
-    });
-    range.querySelector(`[value="${selected}"]`)?.setAttribute("checked", "");
-    const save = () => exportMessages(stream, topic, RANGES[selected]);
-    node.append(h("div.tools", range, h("button", { onclick: save, title: "Save as JSON Lines" }, "Export")), status);
-    node.hidden = false;
-    return show(stream);
-  }
-  /** Shows the selected range, and keeps it up to date until the user leaves it. @param {string} stream */
-  async function show(stream) {
-    left.abort();
-    left = new AbortController();
-    const { signal } = left, source = () => ["the stream ", h("a", { href: link("streams", stream) }, stream)];
-    const wanted = selected === LIVE ? null : new Series(stream, topic, RANGES[selected], signal);
-    series = null;
-    fill(status, wanted ? ["Reading ", source(), " …"] : ["Older messages are in ", source(), "."]);
+export function storedHistory(topic, named, signal, wanted, changed) {
+  let stream = named;
+  if (named && !RANGES[selected]) selected = "All";
+  const isShown = () => Boolean(stream && RANGES[selected]);
+  const source = () => ["the stream ", h("a", { href: link("streams", stream) }, stream)];
+  function update() {
     changed();
-    for (isOutdated = true; wanted && !signal.aborted; await pause()) {
-      if (!isOutdated || document.hidden) continue;
-      isOutdated = false;
-      try {
-        await wanted.update();
-        signal.throwIfAborted();
-        series = wanted;
-        fill(status, amount(wanted), " from ", source(), ".", wanted.step > 0 && " The export has all messages.");
-        changed();
-      } catch (error) {
-        if (!(error instanceof RequestError)) throw error;
-        fill(status, icon("bad"), "Cannot read ", source(), `: ${error.message}`);
-        isOutdated = true;
-      }
-    }
+    return history.update();
   }
-
-  get("streams" + query({ topic }), signal).then((/** @type {{ streams: Feed[] }} */ { streams }) => {
-    // The stream with the oldest message has the longest history.
-    const now = Date.now(), [stream] = streams.sort((one, other) => (one.oldest_at ?? now) - (other.oldest_at ?? now));
-    return stream && offer(stream.name);
+  const range = choice("Time range", "range", Object.keys(RANGES), () => {
+    selected = chosen(range);
+    return update();
   });
-  return {
-    node, values: () => series?.values.toReversed(),
-    published: () => pause().then(() => { isOutdated = true; }),
-  };
+  range.querySelector(`[value="${selected}"]`)?.setAttribute("checked", "");
+  const save = () => exportMessages(stream, topic, RANGES[selected]);
+  const tools = h("div.tools.stored", { hidden: !stream }, range, h("button", { onclick: save, title: "Save as JSON Lines" }, "Export"));
+  const streams = view(signal, {
+    seconds: 10, question: () => !stream && "streams" + query({ topic }),
+    show(/** @type {{ streams: { name: string, oldest_at: number | null }[] }} */ { streams }) {
+      // The stream with the oldest message has the longest history.
+      const now = Date.now(), [best] = streams.toSorted((one, other) => (one.oldest_at ?? now) - (other.oldest_at ?? now));
+      if (!best) return;
+      stream = best.name;
+      tools.toggleAttribute("hidden", false);
+      update();
+    },
+  });
+  const showValues = valuesSection(topic, true, (field) => {
+    wanted.field = field;
+    history.update();
+  });
+  const history = view(signal, {
+    seconds: 1, fetch: seriesReader(),
+    question: () => isShown() && `streams/${encodeURIComponent(stream)}/values`
+      + query({ filter: topic, start: RANGES[selected], field: wanted.field }),
+    show: (series) => [!series.complete && warning("Still reading the stream. The newest values are not shown yet."),
+      h("p", some(series.messages, "message"), " from ", source(), ".",
+        series.field && series.numbers < series.messages && ` ${count(series.messages - series.numbers)} without this number.`,
+        series.points.length < series.numbers && " The chart has the lowest, highest and last value of each interval."),
+      showValues(series)],
+  });
+  return { nodes: [streams.node, tools, history.node], isShown };
 }
 
-const pause = () => new Promise((resolve) => setTimeout(resolve, UPDATE_DELAY));
-
-/** @param {Series} series */
-const amount = ({ values, step }) => (step ? `One message per ${step < 1000 ? step + "\u00a0ms" : span(step / 1000)}`
-  : some(values.length, "message"));
+/** Returns a function that gets a series. Each further call reads only the messages that follow, and appends them. */
+function seriesReader() {
+  let series = EMPTY, asked = "", parts = 0, renewAt = 0;
+  return async (/** @type {string} */ question, /** @type {AbortSignal} */ signal) => {
+    if (question !== asked || Date.now() > renewAt || series.points.length > MAX_POINTS) [series, parts] = [EMPTY, 0];
+    // After a failure, the position may belong to a stream that was deleted.
+    asked = "";
+    const field = !question.includes("&field=") && series.field, limit = Math.ceil(INTERVALS / (parts + 1));
+    /** @type {Series} */
+    const part = await get(question + "&" + query({ after: series.position, limit, field }).slice(1), signal);
+    asked = question;
+    if (part.numbers) parts++;
+    if (!series.complete) renewAt = Date.now() + RENEWAL_INTERVAL;
+    series = { ...part, points: [...series.points, ...part.points], fields: [...new Set([...series.fields, ...part.fields])],
+      latest: [...part.latest, ...series.latest].slice(0, MAX_VALUES),
+      messages: series.messages + part.messages, numbers: series.numbers + part.numbers };
+    return series;
+  };
+}

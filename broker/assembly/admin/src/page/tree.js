@@ -37,6 +37,9 @@ const AUTO_OPEN_DEPTH = 3, AUTO_OPEN_TOPICS = 30, AUTO_OPEN_LEVELS = 12;
 /** Search texts that are valid topic filters. */
 const FILTER = /^(([^+#/]*|\+)\/)*([^+#/]*|\+|#)$/;
 
+/** Returns the parameter for the topics that contain `text`, or that match it if it has wildcards. @param {string} text */
+export const selection = (text) => (/[+#]/.test(text) && FILTER.test(text) ? { filter: fullTopic(text) } : { search: text });
+
 export class Tree {
   /**
    * Whether levels are open, by prefix. A prefix is the path of an entry, followed by a slash.
@@ -50,39 +53,22 @@ export class Tree {
   extended = new Set();
 
   /**
-   * Loads all visible levels. Returns them by prefix.
-   * @param {string} sort
+   * Loads all visible levels, by prefix. A flat list has only one.
+   * @param {string} path Request for the first level, with a query.
    * @param {AbortSignal} signal
    */
-  async loadLevels(sort, signal) {
+  async load(path, signal) {
     /** @type {Map<string, Level>} */
     const levels = new Map();
     for (let prefixes = [""], depth = 0; prefixes.length; depth++) {
       /** @type {Level[]} */
       const loaded = await Promise.all(prefixes.map((prefix) =>
-        get("topics/tree" + query({ prefix, sort, limit: this.#limit(prefix) }), signal)));
+        get(path + "&" + query({ prefix, limit: this.extended.has(prefix) ? MAX_ROWS : FIRST_ROWS }).slice(1), signal)));
       prefixes.forEach((prefix, i) => levels.set(prefix, loaded[i]));
       prefixes = loaded.flatMap((level) => level.topics
         .filter((entry) => entry.subtopics > 0 && this.#isOpen(entry, level, depth)).map(({ topic }) => topic + "/"));
     }
-    return levels;
-  }
-
-  /**
-   * Loads the topics that contain `text`, or that match it if it is a topic filter with wildcards.
-   * @param {string} text
-   * @param {string} sort
-   * @param {AbortSignal} signal
-   * @returns {Promise<Map<string, Level>>}
-   */
-  async loadList(text, sort, signal) {
-    const wanted = /[+#]/.test(text) && FILTER.test(text) ? { filter: fullTopic(text) } : { search: text };
-    return new Map([["", await get("topics/list" + query({ ...wanted, sort, limit: this.#limit("") }), signal)]]);
-  }
-
-  /** @param {string} prefix */
-  #limit(prefix) {
-    return this.extended.has(prefix) ? MAX_ROWS : FIRST_ROWS;
+    return { levels, missing: [...new Set([...levels.values()].flatMap(({ missing }) => missing))] };
   }
 
   /**
