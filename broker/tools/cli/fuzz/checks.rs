@@ -1,16 +1,11 @@
 //! Properties that hold for any file of users. Checked by the fuzz targets, and by a test with the seed corpus.
 
-// The module is private, and needs none of the crate's other code.
-#[allow(dead_code, reason = "only the import uses some of the functions")]
-#[path = "../src/commands/users/csv.rs"]
-mod syntax;
-
 use std::collections::HashSet;
 
 use dunlin_auth::PasswordHash;
 use dunlin_cli::arguments::EmqxHashOptions;
 use dunlin_cli::commands::parse_users;
-use syntax::{Records, format, unescape_formula};
+use dunlin_user_file::csv::{Records, format, unescape_formula};
 
 /// Checks that records have ascending line numbers, and that an exported text is no formula and is imported unchanged.
 pub fn csv(input: &[u8]) {

@@ -1,35 +1,34 @@
 //! `dunlin users`: manages the users of a running broker.
 
+mod algorithm;
 mod batches;
-mod csv;
-mod dates;
 mod delete;
 mod export;
 mod import;
 mod list;
 mod parts;
-mod problems;
 mod secrets;
-mod sheet;
 
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use dunlin_api::ApiRequest;
 use dunlin_api::access::{
-    CHANGE_USER, CREATE_USER, NewPassword, NewUser, SET_PASSWORD, STATUS, UserChanges,
+    CHANGE_USER, CREATE_USER, DATES, NewPassword, NewUser, SET_PASSWORD, STATUS, UserChanges,
 };
 use dunlin_auth::generate_password;
-use dunlin_text::durations::format_millis;
+use dunlin_text::durations::{self, format_millis};
 use dunlin_text::printable::printable;
+use dunlin_text::timestamps::unix_millis;
+use dunlin_user_file::dates;
 
-pub(super) use self::dates::parse_expiry;
+pub use self::algorithm::parse_users;
 use self::secrets::SecretOutput;
-pub use self::sheet::parse_users;
 use crate::arguments::{PasswordOptions, ProfileOptions, UserSetOptions, UsersCommand};
 use crate::commands::api_client::ApiClient;
 use crate::commands::operator::access::{describe_change, if_version, report};
 use crate::commands::passwd::{prompt_for_password, read_password};
-use crate::error::{Result, bail};
+use crate::error::{Context, Result, bail};
 
 /// Runs `dunlin users`.
 ///
@@ -97,6 +96,21 @@ fn set(options: &UserSetOptions) -> Result<()> {
     let answer = ApiClient::new(&options.change.api)?.ask(request.body(&changes))?;
     let done = format!("User {} changed", printable(&options.name));
     report(&options.change, answer.json, &done)
+}
+
+/// Parses the value of `--expires`. Returns `None` for `never`.
+///
+/// # Errors
+/// The text is no duration and no date.
+pub(super) fn parse_expiry(text: &str) -> Result<Option<u64>> {
+    if text == "never" {
+        return Ok(None);
+    }
+    let later = durations::parse(text).and_then(|time| SystemTime::now().checked_add(time));
+    let date = later.map(unix_millis).or_else(|| dates::parse(text));
+    date.filter(|date| DATES.contains(date)).map(Some).context(
+        "--expires: expected a duration such as 90d, a time such as 2030-01-01 or 2030-01-01T12:00:00Z, or never",
+    )
 }
 
 /// Returns the value of `--expires` as requests have it: `None` without the option, and `Some(None)` for `never`.

@@ -10,12 +10,11 @@ use dunlin_api::user_transfer::{
 };
 use dunlin_auth::{HashError, generate_password, hash_password};
 use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
+use dunlin_user_file::{Row, Secret, csv};
 use serde_json::{Value, json};
 
-use super::csv;
 use super::parts::table_piece;
 use super::secrets::SecretOutput;
-use super::sheet::{Row, Secret};
 use crate::arguments::UserImportOptions;
 use crate::commands::api_client::{ApiClient, ChangeError};
 use crate::commands::operator::access::if_version;

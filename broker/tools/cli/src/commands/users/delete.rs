@@ -6,10 +6,10 @@ use std::path::Path;
 use dunlin_api::access::DELETE_USER;
 use dunlin_api::user_transfer::{DELETE, DRY_RUN, MAX_USERS_PER_IMPORT, UserNames, UsersDeleted};
 use dunlin_text::printable::printable;
+use dunlin_user_file::Sheet;
 use serde_json::json;
 
 use super::import::read;
-use super::sheet::Sheet;
 use crate::arguments::UserDeleteOptions;
 use crate::commands::api_client::ApiClient;
 use crate::commands::operator::access::{if_version, report};

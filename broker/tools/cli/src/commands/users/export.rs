@@ -2,11 +2,11 @@
 
 use dunlin_api::access::{Access, STATUS, USERS, Users};
 use dunlin_api::user_transfer::{EXPORT, ExportedUsers, UserRecord};
+use dunlin_user_file::{csv, dates};
 use serde_json::{Value, json};
 
 use super::parts::{Part, for_each_part, table_piece};
 use super::secrets::SecretOutput;
-use super::{csv, dates};
 use crate::arguments::UserExportOptions;
 use crate::commands::api_client::ApiClient;
 use crate::commands::output::{count, parse, print};

@@ -10,11 +10,12 @@ use dunlin_api::user_transfer::{ImportCounts, ImportPlan};
 use dunlin_auth::PasswordHash;
 use dunlin_os::file::{open, read_open, standard_input};
 use dunlin_text::decode::{Encoding, decode_as};
+use dunlin_user_file::{Row, Secret, Sheet};
 use serde_json::json;
 
+use super::algorithm;
 use super::batches::{Batches, describe_hashing_time, has_changes};
 use super::secrets::SecretOutput;
-use super::sheet::{Algorithm, Row, Secret, Sheet};
 use crate::arguments::UserImportOptions;
 use crate::commands::api_client::ApiClient;
 use crate::commands::operator::access::describe_change;
@@ -31,7 +32,7 @@ const MAX_FILE_BYTES: u64 = 1 << 30;
 pub fn import(options: &UserImportOptions) -> Result<()> {
     let (file, change) = (&*options.file, &options.change);
     let output = SecretOutput::new(options.generation.secrets_file.as_deref())?;
-    let algorithm = Algorithm::from_options(&options.hashes)?;
+    let algorithm = algorithm::from_options(&options.hashes)?;
     if options.password_stdin && file == Path::new("-") {
         bail!("standard input cannot have both the users and the password; name a file");
     }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use dunlin_catalog::profiles::ProfileChange;
 
 use super::header::ProfileColumns;
-use crate::commands::users::csv::{Record, unescape_formula};
-use crate::commands::users::dates;
-use crate::commands::users::problems::{Column, Problems};
+use crate::csv::{Record, unescape_formula};
+use crate::dates;
+use crate::problems::{Column, Problems};
 
 const DATE_FORMATS: &str = "2030-01-01, 2030-01-01T12:00:00Z, or milliseconds since 1970";
 

@@ -2,6 +2,8 @@
 
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 
+use crate::error::{Result, bail};
+
 /// Characters with which a formula begins. Spreadsheets in East Asian locales also accept their full-width forms.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
@@ -54,13 +56,12 @@ impl Record {
     ///
     /// # Errors
     /// The record has too many cells.
-    // The fuzz target compiles this file alone, without the crate's error type.
-    pub fn check_width(&self) -> Result<(), String> {
+    pub fn check_width(&self) -> Result<()> {
         if self.cells.len() > MAX_COLUMNS {
             let line = self.line;
-            return Err(format!(
+            bail!(
                 "line {line}: has more than {MAX_COLUMNS} columns; delete those that the import ignores"
-            ));
+            );
         }
         Ok(())
     }
@@ -161,7 +162,7 @@ pub fn format<'a, const N: usize>(
     text
 }
 
-/// Removes the apostrophe that [`format`] adds.
+/// Removes the apostrophe that [`format()`] adds.
 pub fn unescape_formula(text: &str) -> &str {
     let unescaped = text.strip_prefix('\'').filter(|rest| needs_escape(rest));
     unescaped.unwrap_or(text)

@@ -3,7 +3,7 @@
 use dunlin_auth::PasswordHash;
 use dunlin_catalog::edit::{MAX_PASSWORD_BYTES, check_hash};
 
-use crate::commands::users::csv::Cell;
+use crate::csv::Cell;
 use crate::error::{Result, bail, format_err};
 
 /// Beginnings of the supported hashes. A text with one of them is no password, even if the rest is damaged.

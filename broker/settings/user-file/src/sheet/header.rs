@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::commands::users::csv::{Cell, Record, Records};
-use crate::commands::users::problems::Column;
-use crate::error::{Context, Error, Result, bail, format_err};
+use crate::csv::{Cell, Record, Records};
+use crate::error::{Error, Result, bail, format_err};
+use crate::problems::Column;
 
 /// Separators that are recognized without a line `sep=`.
 const SEPARATORS: [u8; 4] = *b",;\t|";
@@ -109,8 +109,8 @@ impl Header {
         let best =
             rows.min_by_key(|(_, row)| (Reverse(matching_columns(row, &known).len()), row.line));
         let (separator, record) =
-            best.context("is empty; start it with the line `name,password`")?;
-        record.check_width().map_err(Error::new)?;
+            best.ok_or_else(|| Error::new("is empty; start it with the line `name,password`"))?;
+        record.check_width()?;
         Ok((Header::new(record)?, separator))
     }
 
@@ -181,11 +181,11 @@ impl Header {
         };
         let has_login = !matching_columns(&record, LOGIN).is_empty();
         let name = column("name", if has_login { LOGIN } else { NAME })?;
-        let name = name.with_context(|| {
+        let name = name.ok_or_else(|| {
             if line == NO_LINE {
-                return "no user has the field `name` or `user_id`; add or rename one".into();
+                return Error::new("no user has the field `name` or `user_id`; add or rename one");
             }
-            format!("line {line}: no column has the heading `name`; rename one, or add a header such as `name,password`")
+            format_err!("line {line}: no column has the heading `name`; rename one, or add a header such as `name,password`")
         })?;
         Ok(Header {
             name,

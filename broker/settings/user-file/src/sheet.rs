@@ -12,7 +12,6 @@ use std::collections::HashMap;
 
 use dunlin_auth::{PasswordHash, is_invisible};
 use dunlin_catalog::edit::{MAX_USERS, check_hash, check_user_name};
-use dunlin_text::decode::decode;
 use dunlin_topic::tenant;
 
 pub use self::emqx::Algorithm;
@@ -21,10 +20,9 @@ use self::profile::Profile;
 use self::rows::too_many_rows;
 pub use self::secret::Secret;
 use self::secret::{hash, password, suggest_options};
-use super::csv::{Cell, Record, Records, unescape_formula};
-use super::problems::{Column, Places, Problems};
-use crate::arguments::EmqxHashOptions;
-use crate::error::{Error, Result, bail, format_err};
+use crate::csv::{Cell, Record, Records, unescape_formula};
+use crate::error::{Result, bail, format_err};
+use crate::problems::{Column, Places, Problems};
 
 /// Texts that spreadsheets save for a formula that has failed.
 const FORMULA_ERRORS: [&str; 5] = ["#NAME?", "#REF!", "#VALUE!", "#N/A", "#DIV/0!"];
@@ -171,7 +169,7 @@ impl Sheet {
         let mut first_lines = HashMap::new();
         for record in records {
             let record = record?;
-            record.check_width().map_err(Error::new)?;
+            record.check_width()?;
             if record.line < header_line || !record.cells.iter().any(Cell::is_filled) {
                 continue;
             }
@@ -377,21 +375,6 @@ impl Sheet {
             self.warnings.add(line, column, text);
         }
     }
-}
-
-/// Returns the name and hash of each user in a file, or `None` if the file or the options are refused as a whole. This is
-/// the entry point for the fuzz target.
-pub fn parse_users(
-    bytes: &[u8],
-    options: &EmqxHashOptions,
-) -> Option<Vec<(String, Option<String>)>> {
-    let text = decode(bytes).ok()?;
-    let sheet = Sheet::parse(&text, Algorithm::from_options(options).ok()?).ok()?;
-    let users = sheet.rows.into_iter().map(|row| match row.secret {
-        Secret::Hash(hash) => (row.name, Some(hash)),
-        _ => (row.name, None),
-    });
-    Some(users.collect())
 }
 
 /// Returns the number and heading of each column that the import doesn't use.

@@ -1,7 +1,8 @@
+use dunlin_text::decode::decode;
 use proptest::prelude::*;
 
 use super::*;
-use crate::commands::users::csv;
+use crate::csv;
 
 /// Returns the users of a valid file as `NAME:PASSWORD`.
 fn users(bytes: &[u8]) -> Vec<String> {

@@ -8,9 +8,9 @@ use serde_json::{Deserializer, Map, Value};
 
 use super::header::{Header, NO_LINE};
 use super::rows::too_many_rows;
-use crate::commands::users::csv::{Cell, Record, needs_escape};
-use crate::commands::users::problems::Places;
-use crate::error::{Context, Result, bail, format_err};
+use crate::csv::{Cell, Record, needs_escape};
+use crate::error::{Error, Result, bail, format_err};
+use crate::problems::Places;
 
 /// Maximum number of different fields in a file. Each row has a cell for each of them.
 const MAX_FIELDS: usize = 64;
@@ -64,7 +64,7 @@ pub fn parse(text: &str) -> Result<Table<'_>> {
                 "entry {number} is larger than {limit} MiB; write one array of users, with only the fields to import"
             );
         }
-        let user = parse_user(user).with_context(|| format!("entry {number}"))?;
+        let user = parse_user(user).map_err(|error| format_err!("entry {number}: {error}"))?;
         for (field, _) in user {
             fields.insert(field);
         }
@@ -96,7 +96,7 @@ pub fn parse(text: &str) -> Result<Table<'_>> {
     let attributes = header.profile.single_attributes.values();
     let escaped = Vec::from_iter(attributes.chain([&header.name]).map(|column| column.index));
     let record = move |(line, user): (usize, &str)| -> Result<Record> {
-        let user = parse_user(user)?;
+        let user = parse_user(user).map_err(Error::new)?;
         let mut cells = Vec::new();
         for (index, field) in fields.iter().enumerate() {
             let is_used = used[index];

@@ -1,13 +1,8 @@
 //! Dates in options and in files of users. The API has them in milliseconds since 1970.
 
-use std::time::SystemTime;
-
 use dunlin_api::access::DATES;
 use dunlin_config::Timestamp;
-use dunlin_text::durations;
-use dunlin_text::timestamps::{format_utc, unix_millis};
-
-use crate::error::{Context, Result};
+use dunlin_text::timestamps::format_utc;
 
 /// Parses a date, a time with its zone, or milliseconds since 1970. A date stands for its beginning in UTC.
 pub fn parse(text: &str) -> Option<u64> {
@@ -20,21 +15,6 @@ pub fn parse(text: &str) -> Option<u64> {
 pub fn format(date: u64) -> String {
     let seconds = format_utc(date).replace(' ', "T");
     format!("{seconds}.{:03}Z", date % 1_000)
-}
-
-/// Parses the value of `--expires`. Returns `None` for `never`.
-///
-/// # Errors
-/// The text is no duration and no date.
-pub fn parse_expiry(text: &str) -> Result<Option<u64>> {
-    if text == "never" {
-        return Ok(None);
-    }
-    let later = durations::parse(text).and_then(|time| SystemTime::now().checked_add(time));
-    let date = later.map(unix_millis).or_else(|| parse(text));
-    date.filter(|date| DATES.contains(date)).map(Some).context(
-        "--expires: expected a duration such as 90d, a time such as 2030-01-01 or 2030-01-01T12:00:00Z, or never",
-    )
 }
 
 #[cfg(test)]

@@ -1,0 +1,14 @@
+//! Reads CSV and JSON files of users, as people, spreadsheets and other brokers write them.
+//!
+//! `dunlin users import` and the admin API share this reader, so they accept the same files and report the same lines.
+//! It opens no files and sends no requests. Start reading at [`Sheet`].
+
+pub mod csv;
+pub mod dates;
+mod error;
+mod problems;
+mod sheet;
+
+pub use error::Error;
+pub use problems::{Column, Problems};
+pub use sheet::{Algorithm, Row, Secret, Sheet};
