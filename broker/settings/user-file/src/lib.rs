@@ -7,8 +7,10 @@ pub mod csv;
 pub mod dates;
 mod error;
 mod problems;
+mod records;
 mod sheet;
 
 pub use error::Error;
-pub use problems::{Column, Problems};
-pub use sheet::{Algorithm, Row, Secret, Sheet};
+pub use problems::Problems;
+pub use records::to_records;
+pub use sheet::{Algorithm, Remedies, Row, Secret, Sheet};

@@ -1,5 +1,6 @@
 //! Reads a table of users, as people and spreadsheets save it.
 
+mod conflicts;
 mod emqx;
 mod header;
 mod json;
@@ -57,6 +58,16 @@ pub struct Row {
     pub is_superuser: bool,
     /// Boxed, because most large files have no columns for it.
     pub profile: Option<Box<Profile>>,
+}
+
+/// Ends of error messages that name the options of a command or a request.
+pub struct Remedies {
+    /// How to leave out existing users.
+    pub skip: &'static str,
+    /// How to change or leave out existing users.
+    pub replace_or_skip: &'static str,
+    /// How to have passwords generated.
+    pub generate: &'static str,
 }
 
 /// What a command needs from a file.
@@ -203,16 +214,6 @@ impl Sheet {
             }
         }
         Ok(sheet)
-    }
-
-    pub fn name_column(&self) -> Column {
-        self.header.name
-    }
-
-    /// Returns the column to name in an error about a missing password.
-    pub fn password_column(&self) -> Column {
-        let header = &self.header;
-        header.password.or(header.hash).unwrap_or(header.name)
     }
 
     /// Reports malformed cells in a CSV record, such as unbalanced quotes or values that a spreadsheet has mangled.

@@ -48,6 +48,11 @@ impl Sheet {
                 has_changed = true;
             }
         }
+        if has_changed {
+            // A row without a namespace that has the same name as a renamed one is an error already.
+            let mut names = HashSet::new();
+            self.rows.retain(|row| names.insert(row.name.clone()));
+        }
         has_changed
     }
 

@@ -6,11 +6,11 @@ use std::thread;
 
 use dunlin_api::ApiRequest;
 use dunlin_api::user_transfer::{
-    CHECK, IMPORT, ImportCounts, ImportPlan, UserRecord, UserRecords, UsersImported,
+    CHECK, IMPORT, ImportCounts, ImportPlan, UserRecords, UsersImported,
 };
-use dunlin_auth::{HashError, generate_password, hash_password};
+use dunlin_auth::{HashError, hash_password};
 use dunlin_catalog::edit::MAX_USERS_PER_IMPORT;
-use dunlin_user_file::{Row, Secret, csv};
+use dunlin_user_file::{Row, Secret, to_records};
 use serde_json::{Value, json};
 
 use super::parts::table_piece;
@@ -255,40 +255,12 @@ fn hash(secret: &mut Secret) -> Result<(), HashError> {
     Ok(())
 }
 
-/// Returns the body of an import request, and a CSV table of the random passwords that it has generated for rows
-/// without a hash. The command also calls this to have the broker check the users before the slow hashing of their
-/// passwords. For that check, generated passwords stand in for the real ones.
+/// Returns the body of a request, and a CSV table of the passwords that were generated for it.
 fn request_body<'a>(
     options: &UserImportOptions,
     rows: impl Iterator<Item = &'a Row>,
 ) -> Result<(UserRecords, Option<String>)> {
-    let (mut users, mut passwords) = (Vec::new(), Vec::new());
-    for row in rows {
-        let password_hash = match &row.secret {
-            Secret::Hash(hash) => Some(hash.clone()),
-            Secret::Missing if !options.generation.generate => None,
-            _ => {
-                let generated = generate_password()?;
-                passwords.push((&*row.name, generated.password));
-                Some(generated.hash)
-            }
-        };
-        let profile = row.profile.as_deref().cloned().unwrap_or_default();
-        users.push(UserRecord {
-            name: row.name.clone(),
-            password_hash,
-            generate: false,
-            attributes: profile.attributes,
-            expires_at: profile.expires_at,
-            created_at: profile.created_at,
-            changed_at: profile.changed_at,
-            is_superuser: row.is_superuser,
-        });
-    }
-    let table = passwords
-        .iter()
-        .map(|(name, password)| [*name, password.as_str()]);
-    let table = (!passwords.is_empty()).then(|| csv::format(["name", "password"], table));
+    let (users, table) = to_records(rows, options.generation.generate)?;
     let records = UserRecords {
         users,
         keep_old_seconds: options.keep_old,

@@ -1,6 +1,5 @@
 //! `dunlin users import`: checks a file, compares it with the users of the broker, and imports it.
 
-use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -10,7 +9,7 @@ use dunlin_api::user_transfer::{ImportCounts, ImportPlan};
 use dunlin_auth::PasswordHash;
 use dunlin_os::file::{open, read_open, standard_input};
 use dunlin_text::decode::{Encoding, decode_as};
-use dunlin_user_file::{Row, Secret, Sheet};
+use dunlin_user_file::{Remedies, Row, Secret, Sheet};
 use serde_json::json;
 
 use super::algorithm;
@@ -24,6 +23,11 @@ use crate::commands::passwd::{prompt_for_password, read_password};
 use crate::error::{Context, Result, bail, format_err};
 
 const MAX_FILE_BYTES: u64 = 1 << 30;
+const REMEDIES: Remedies = Remedies {
+    skip: "add --skip-existing",
+    replace_or_skip: "add --replace to change it, or --skip-existing",
+    generate: "add --generate",
+};
 
 /// Runs `dunlin users import`.
 ///
@@ -168,49 +172,12 @@ fn compare_with_broker(
     if let Some(listed_in) = &plan.listed_in
         && sheet.use_listed_names(listed_in)
     {
-        // A row without a namespace that has the same name as a renamed one is an error already.
-        let mut names = HashSet::new();
-        sheet.rows.retain(|row| names.insert(row.name.clone()));
         plan = batches.preview(&mut sheet.rows)?;
     }
-    let existing: HashSet<_> = plan.existing.iter().collect();
-    let files: HashMap<_, _> = plan
-        .in_files
-        .iter()
-        .map(|it| (&it.name, &it.file))
-        .collect();
-    if options.skip_existing && !(existing.is_empty() && files.is_empty()) {
-        sheet
-            .rows
-            .retain(|row| !existing.contains(&row.name) && !files.contains_key(&row.name));
+    if options.skip_existing && sheet.skip_existing(&plan) {
         plan = batches.preview(&mut sheet.rows)?;
-    } else {
-        let column = sheet.name_column();
-        for row in &sheet.rows {
-            if let Some(file) = files.get(&row.name).map(cell) {
-                let text = format!(
-                    "the user exists already in {file}; delete it there, or add --skip-existing"
-                );
-                sheet.errors.add(row.line, column, text);
-            } else if existing.contains(&row.name) && !options.replace {
-                let text =
-                    "the user exists already; add --replace to change it, or --skip-existing";
-                sheet.errors.add(row.line, column, text);
-            }
-        }
     }
-    if let Some(names) = &plan.without_password {
-        let names: HashSet<_> = names.iter().collect();
-        let column = sheet.password_column();
-        let text = if options.replace {
-            "the user is new and has no password; correct the name, or enter a `password` or `password_hash`"
-        } else {
-            "the user has no password; enter a `password` or `password_hash`, or add --generate"
-        };
-        for row in sheet.rows.iter().filter(|row| names.contains(&row.name)) {
-            sheet.errors.add(row.line, column, text);
-        }
-    } else if let Some(obstacle) = &plan.obstacle {
+    if let Some(obstacle) = sheet.check_plan(&plan, options.replace, &REMEDIES) {
         bail!("{obstacle}");
     }
     Ok(plan)
