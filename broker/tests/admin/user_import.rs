@@ -4,11 +4,13 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use dunlin_auth::generate_password;
 use dunlin_codec::ReasonCode;
 use dunlin_testkit::managed::{expect_refusal, get, log_in, log_in_with, request, succeed, user};
 use dunlin_testkit::{Daemon, Program, binary};
-use serde_json::json;
+use serde_json::{Value, json};
 
 pub fn command(daemon: &Daemon, arguments: &str) -> Command {
     let mut command = Command::new(binary());
@@ -32,6 +34,11 @@ pub fn expect_errors(daemon: &Daemon, arguments: &str, parts: &[&str]) {
 
 pub fn is_accepted(daemon: &Daemon, name: &str, password: &str) -> bool {
     log_in_with(daemon, name, password).1 == ReasonCode::Success
+}
+
+/// Returns the body of a request to `access/users/read`.
+pub fn user_file(content: impl AsRef<[u8]>) -> Value {
+    json!({ "content_base64": BASE64_STANDARD.encode(content) })
 }
 
 fn read_private(daemon: &Daemon, name: &str) -> String {
@@ -133,6 +140,92 @@ fn errors_are_reported_together_and_change_nothing() {
         assert_eq!(answer.0, status, "{answer:?}");
     }
     assert_eq!(get(&daemon, "access")["version"], 1);
+}
+
+#[test]
+fn the_api_reads_a_file_and_reports_the_lines_of_the_command() {
+    let daemon = Daemon::with("");
+    succeed(&daemon, "POST", "users", &user("ada"));
+    let errors = |content: &[u8]| {
+        let read = succeed(
+            &daemon,
+            "POST",
+            "access/users/read?generate=true",
+            &user_file(content),
+        );
+        assert_eq!(read["users"], json!([]));
+        assert!(read["passwords_csv"].is_null());
+        read["errors"].clone()
+    };
+    let rows = String::from_iter((0..297).map(|number| format!("pump-{number};;\n")));
+    let text = format!("sep=;\nname;password;\n\n;;\n{rows}pump-0;;\nada;x;\n");
+    let repeated = "line 302, column 1 (name): the user is also in line 5; keep only one row";
+    let existing =
+        "line 303, column 1 (name): the user exists already; skip or replace existing users";
+    assert_eq!(errors(text.as_bytes()), json!([repeated, existing]));
+    daemon.write("a.csv", &text);
+    expect_errors(&daemon, "import a.csv --generate", &[repeated]);
+
+    for (content, part) in [
+        (&b"name\nzo\xEB"[..], "line 2 is not UTF-8"),
+        (b"name,attributes\nbob,[]", "line 2, column 2 (attributes)"),
+        (b"name,attribute.$a\nbob,1", "line 2, column 2 (attribute)"),
+        (
+            b"user_id,password_hash,salt\nbob,ab,cd",
+            "those of `dunlin users import`",
+        ),
+    ] {
+        let errors = errors(content).to_string();
+        assert!(errors.contains(part), "{errors}");
+    }
+    let many = json!({ "passwords": vec!["x"; 21] });
+    assert_eq!(request(&daemon, "POST", "access/users/hash", &many).0, 400);
+    assert_eq!(get(&daemon, "access")["version"], 1);
+}
+
+#[test]
+fn the_records_of_a_file_keep_their_passwords_when_an_import_is_repeated() {
+    let daemon = Daemon::with("");
+    succeed(&daemon, "POST", "users", &user("ada"));
+    let file = user_file("name,password\nada,other\nbob,secret-of-bob\n'=pump,\n");
+    let read = |flag: &str| {
+        let path = format!("access/users/read?generate=true&{flag}=true");
+        succeed(&daemon, "POST", &path, &file)
+    };
+    let counts = |read: &Value| {
+        json!([
+            read["created"],
+            read["replaced"],
+            read["skipped"],
+            read["generated"]
+        ])
+    };
+    assert_eq!(counts(&read("replace")), json!([2, 1, 0, 1]));
+    let mut read = read("skip_existing");
+    assert_eq!(counts(&read), json!([2, 0, 1, 1]));
+    assert_eq!(
+        read["chosen_passwords"],
+        json!([{ "index": 0, "password": "secret-of-bob" }])
+    );
+    assert_eq!(read["users"][0], json!({ "name": "bob" }));
+
+    let chosen = json!({ "passwords": ["secret-of-bob"] });
+    let hashed = succeed(&daemon, "POST", "access/users/hash", &chosen);
+    read["users"][0]["password_hash"] = hashed["hashes"][0].clone();
+    let records = json!({ "users": read["users"] });
+    for created in [2, 0] {
+        let imported = succeed(&daemon, "POST", "access/users/import", &records);
+        assert_eq!(imported["created"], created);
+    }
+    let table = read["passwords_csv"].as_str().expect("a table");
+    let password = table.strip_prefix("\u{FEFF}name,password\n\"'=pump\",");
+    assert!(is_accepted(
+        &daemon,
+        "=pump",
+        password.expect("one row").trim_end()
+    ));
+    log_in(&daemon, "ada");
+    log_in(&daemon, "bob");
 }
 
 #[test]

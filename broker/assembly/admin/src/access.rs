@@ -3,8 +3,9 @@
 pub mod change;
 pub mod deletion;
 pub mod export;
+pub mod file;
 mod listing;
-mod passwords;
+pub mod passwords;
 mod profiles;
 pub mod rules;
 pub mod status;

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::access::{AccessChanged, User, UserCreated, VERSION, date, read_date, read_new_date};
 use crate::operation::{Audit, Operation, Role};
@@ -26,6 +27,25 @@ pub const CHECK: Operation<UserRecords, ImportPlan> = Operation::post(
 .role(Role::Admin)
 .open_to_tenants()
 .parameters(&[VERSION, TOTAL])
+.audit(Audit::Unrecorded);
+
+pub const READ_FILE: Operation<UserFile, UserFileRead> = Operation::post(
+    "read_user_file",
+    "access/users/read",
+    "Read a file as `dunlin users import` does, and preview its import, without changing anything",
+)
+.role(Role::Admin)
+.open_to_tenants()
+.parameters(&[REPLACE, SKIP_EXISTING, GENERATE])
+.audit(Audit::Unrecorded);
+
+pub const HASH: Operation<ChosenPasswords, PasswordHashes> = Operation::post(
+    "hash_passwords",
+    "access/users/hash",
+    "Hash chosen passwords for an import, without changing anything",
+)
+.role(Role::Admin)
+.open_to_tenants()
 .audit(Audit::Unrecorded);
 
 pub const EXPORT: Operation<(), ExportedUsers> = Operation::post(
@@ -51,6 +71,10 @@ pub const DELETE: Operation<UserNames, UsersDeleted> = Operation::post(
 pub const MAX_USERS: usize = 2_000_000;
 /// Number of users that one request may import or delete. They are one change, which blocks all others meanwhile.
 pub const MAX_USERS_PER_IMPORT: usize = 25_000;
+/// Maximum size of a file of users in a request.
+pub const MAX_FILE_BYTES: usize = 8 << 20;
+/// Number of passwords that one request may hash, which takes about a second.
+pub const MAX_PASSWORDS_PER_REQUEST: usize = 20;
 pub const LIMIT: Parameter = Parameter::new(
     "limit",
     ParameterType::Count(MAX_USERS_PER_IMPORT as u64),
@@ -59,6 +83,14 @@ pub const LIMIT: Parameter = Parameter::new(
 pub const REPLACE: Parameter = Parameter::flag(
     "replace",
     "Change the passwords, attributes and expiries of existing users, instead of failing with 409",
+);
+pub const SKIP_EXISTING: Parameter = Parameter::flag(
+    "skip_existing",
+    "Leave out the users that exist already, even with `replace`",
+);
+pub const GENERATE: Parameter = Parameter::flag(
+    "generate",
+    "Generate a password for each row without one, also for an existing user",
 );
 pub const DRY_RUN: Parameter =
     Parameter::flag("dry_run", "Only count the users, and change nothing");
@@ -84,6 +116,64 @@ pub struct UserRecords {
     )]
     #[schemars(range(max = u32::MAX))]
     pub keep_old_seconds: Option<u32>,
+}
+
+/// CSV or JSON file of users.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserFile {
+    /// Content in Base64, at most 8 MiB before encoding, with up to 25,000 users.
+    pub content_base64: String,
+}
+
+/// Preview of the import of a file, with the records to send to `access/users/import`. Repeating that request with the
+/// same records is harmless, so the generated passwords stay right if a response is lost.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct UserFileRead {
+    /// Reasons why the file cannot be imported, with their lines and columns.
+    pub errors: Vec<String>,
+    /// Notes about the file, about rules that exist already for its names, and about unknown tenants.
+    pub warnings: Vec<String>,
+    /// Effects of the new users on other clients and on operators.
+    pub effects: Vec<String>,
+    #[serde(flatten)]
+    pub counts: ImportCounts,
+    /// Number of existing users that were left out.
+    pub skipped: usize,
+    /// Records to import. Empty if there are errors, or if the import would change nothing.
+    pub users: Vec<UserRecord>,
+    /// Passwords of the file. Their records need a `password_hash` from `access/users/hash` before the import.
+    pub chosen_passwords: Vec<ChosenPassword>,
+    /// Number of generated passwords.
+    pub generated: usize,
+    /// Names and generated passwords as CSV for spreadsheets, with a byte order mark. The broker keeps no copy.
+    pub passwords_csv: Option<String>,
+}
+
+/// Password of a row in a file of users.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ChosenPassword {
+    /// Position of the record in `users`, from 0.
+    pub index: usize,
+    /// Password in plain text.
+    pub password: String,
+}
+
+/// Passwords to hash.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChosenPasswords {
+    /// Up to 20 passwords in plain text.
+    // Read as any values, because the error for a value of the wrong type would quote it.
+    #[schemars(schema_with = "passwords")]
+    pub passwords: Vec<Value>,
+}
+
+/// Hashes of chosen passwords.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct PasswordHashes {
+    /// Hash of each password, in the order of the request.
+    pub hashes: Vec<String>,
 }
 
 /// Users to delete.
@@ -220,4 +310,16 @@ responses! {
         /// the rules of the users were the last ones.
         pub warnings: Option<Vec<String>>,
     }
+}
+
+impl ImportCounts {
+    /// Returns whether the import changes any user or rule.
+    pub fn has_changes(&self) -> bool {
+        self.created + self.replaced + self.updated.unwrap_or(0) + self.rules.unwrap_or(0) > 0
+    }
+}
+
+fn passwords(_: &mut SchemaGenerator) -> Schema {
+    let password = json_schema!({ "type": "string", "minLength": 1, "maxLength": 1024 });
+    json_schema!({ "type": "array", "items": password, "maxItems": MAX_PASSWORDS_PER_REQUEST, "writeOnly": true })
 }

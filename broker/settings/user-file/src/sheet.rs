@@ -4,21 +4,21 @@ mod conflicts;
 mod emqx;
 mod header;
 mod json;
+mod limits;
 mod profile;
-mod rows;
 mod secret;
 mod tenants;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use dunlin_auth::{PasswordHash, is_invisible};
-use dunlin_catalog::edit::{MAX_USERS, check_hash, check_user_name};
+use dunlin_catalog::edit::{check_hash, check_user_name};
 use dunlin_topic::tenant;
 
 pub use self::emqx::Algorithm;
 use self::header::{Header, declared_separator};
+use self::limits::Limits;
 use self::profile::Profile;
-use self::rows::too_many_rows;
 pub use self::secret::Secret;
 use self::secret::{hash, password, suggest_options};
 use crate::csv::{Cell, Record, Records, unescape_formula};
@@ -93,7 +93,15 @@ impl Sheet {
     /// # Errors
     /// The file is no table of users, or has too many rows or columns.
     pub fn parse(text: &str, algorithm: Option<Algorithm>) -> Result<Sheet> {
-        Sheet::parse_for(Purpose::Import, text, algorithm)
+        Sheet::parse_for(Purpose::Import, Limits::Command, text, algorithm)
+    }
+
+    /// Like [`parse`](Self::parse), but for a file that the broker has received, and that is imported in one change.
+    ///
+    /// # Errors
+    /// The file is no table of users, or has too many rows, columns or attributes.
+    pub fn parse_request(text: &str) -> Result<Sheet> {
+        Sheet::parse_for(Purpose::Import, Limits::Request, text, None)
     }
 
     /// Like [`parse`](Self::parse), but reads only the names, and also takes a list of them without a header.
@@ -101,15 +109,20 @@ impl Sheet {
     /// # Errors
     /// The file is no list or table of users, is only a page of a list, or has too many rows or columns.
     pub fn parse_names(text: &str) -> Result<Sheet> {
-        Sheet::parse_for(Purpose::Names, text, None)
+        Sheet::parse_for(Purpose::Names, Limits::Command, text, None)
     }
 
-    fn parse_for(purpose: Purpose, text: &str, algorithm: Option<Algorithm>) -> Result<Sheet> {
+    fn parse_for(
+        purpose: Purpose,
+        limits: Limits,
+        text: &str,
+        algorithm: Option<Algorithm>,
+    ) -> Result<Sheet> {
         // DOS programs end text files with Ctrl-Z (U+001A).
         let text = text.trim_end_matches('\u{1A}');
         let mut notes = Vec::new();
         if json::is_json(text) {
-            let table = json::parse(text)?;
+            let table = json::parse(text, limits)?;
             let mut header = table.header;
             match purpose {
                 Purpose::Import => {
@@ -122,7 +135,14 @@ impl Sheet {
                 ),
                 Purpose::Names => header = header.only_names(),
             }
-            return Sheet::read(header, table.records, table.places, notes, algorithm);
+            return Sheet::read(
+                header,
+                table.records,
+                table.places,
+                notes,
+                algorithm,
+                limits,
+            );
         }
         let list = match purpose {
             Purpose::Import => None,
@@ -130,8 +150,8 @@ impl Sheet {
         };
         let (mut header, separator) = list.map_or_else(|| Header::find(text), Ok)?;
         let line = header.record.line;
-        if has_too_many_rows(text, separator, line) {
-            return Err(too_many_rows());
+        if has_too_many_rows(text, separator, line, limits.rows()) {
+            return Err(limits.too_many_rows());
         }
         if line > 1 + usize::from(declared_separator(text).is_some()) {
             notes.push(format!(
@@ -153,6 +173,7 @@ impl Sheet {
             Places::Cells,
             notes,
             algorithm,
+            limits,
         )
     }
 
@@ -162,7 +183,9 @@ impl Sheet {
         places: Places,
         notes: Vec<String>,
         algorithm: Option<Algorithm>,
+        limits: Limits,
     ) -> Result<Sheet> {
+        limits.check_columns(&header.profile)?;
         if header.salt.is_none() && algorithm.is_some_and(Algorithm::expects_salt) {
             bail!(
                 "has no column `salt`; add one, which may be empty, or use --salt-position disable for hashes without salts"
@@ -178,6 +201,7 @@ impl Sheet {
             algorithm,
         };
         let mut first_lines = HashMap::new();
+        let mut attribute_count = 0;
         for record in records {
             let record = record?;
             record.check_width()?;
@@ -194,6 +218,11 @@ impl Sheet {
             let is_superuser = sheet.is_superuser(&record);
             let columns = &sheet.header.profile;
             let profile = profile::read(columns, &record, &mut sheet.errors, &mut sheet.warnings);
+            let attributes = profile
+                .as_ref()
+                .and_then(|profile| profile.attributes.as_ref());
+            attribute_count += attributes.map_or(0, BTreeMap::len);
+            limits.check_attributes(attribute_count)?;
             let Some((name, tenant)) = sheet.name(&record) else {
                 continue;
             };
@@ -420,16 +449,16 @@ fn non_empty_cell(record: &Record, column: Option<Column>) -> Option<(Column, &C
     )
 }
 
-/// Returns whether a CSV text has more than [`MAX_USERS`] rows below its header. Keeps none of them in memory.
-fn has_too_many_rows(text: &str, separator: u8, header_line: usize) -> bool {
+/// Returns whether a CSV text has more than `limit` rows below its header. Keeps none of them in memory.
+fn has_too_many_rows(text: &str, separator: u8, header_line: usize, limit: usize) -> bool {
     // Counting lines is much faster, but includes empty ones and line breaks in cells.
-    if text.lines().nth(MAX_USERS).is_none() {
+    if text.lines().nth(limit).is_none() {
         return false;
     }
     let is_row =
         |record: &Record| record.line > header_line && record.cells.iter().any(Cell::is_filled);
     let mut rows = Records::new(text, separator).filter(is_row);
-    rows.nth(MAX_USERS).is_some()
+    rows.nth(limit).is_some()
 }
 
 #[cfg(test)]

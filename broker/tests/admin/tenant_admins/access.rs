@@ -4,6 +4,7 @@ use dunlin_testkit::managed::{expect_refusal, rule};
 use serde_json::{Value, json};
 
 use super::{ACME, ACME2, OPERATOR, expect_only, start};
+use crate::user_import::{is_accepted, user_file};
 
 const HASH: &str = "$6$MpbEIEOufzknae+h$Kl3J5VgtJ/LPX3AJn+T5/+pABtLuhPYueQ/IfhMbTQqQn+nNUQsb7vSq5W+5FdVm3lsvoD28cGUEq66BofYiwQ==";
 const IMPORT: &str = "POST access/users/import";
@@ -142,4 +143,35 @@ fn a_tenant_cannot_allow_what_the_acl_file_denies_to_all() {
     let broker = start("", Some("pattern deny-write firmware/#\n"));
     ACME.expect(&broker, 403, "POST acl", &rule("ada@acme", "write", "#"));
     ACME.expect(&broker, 200, "POST acl", &rule("ada@acme", "read", "#"));
+}
+
+#[test]
+fn a_tenant_imports_a_file_with_chosen_passwords() {
+    let broker = start("", None);
+    OPERATOR.expect(&broker, 200, "POST users", &user("ada@acme2"));
+    let read = |text: &str| ACME.expect(&broker, 200, "POST access/users/read", &user_file(text));
+    let slow = HASH.replace("$6$", "$7$210000$");
+    let refused = read(&format!(
+        "name,hash,tenant\nada,{HASH},acme2\nada,{HASH},none\nbob,{slow},acme\n"
+    ));
+    let errors = refused["errors"].as_array().expect("a list");
+    let expected = [
+        "lines 2-3, column 1 (name): the user is outside your tenant",
+        "lines 2-3, column 3 (tenant): the broker has no such tenant",
+        "line 4, column 2 (password_hash): is too expensive",
+    ];
+    assert_eq!(errors.len(), expected.len(), "{refused}");
+    for (error, start) in errors.iter().zip(expected) {
+        assert!(
+            error.as_str().is_some_and(|text| text.starts_with(start)),
+            "{error}"
+        );
+    }
+
+    let mut users = read("name,password\nada@acme,chosen\n")["users"].take();
+    let chosen = json!({ "passwords": ["chosen"] });
+    users[0]["password_hash"] =
+        ACME.expect(&broker, 200, "POST access/users/hash", &chosen)["hashes"][0].take();
+    ACME.expect(&broker, 200, IMPORT, &json!({ "users": users }));
+    assert!(is_accepted(&broker, "ada@acme", "chosen"));
 }

@@ -3,6 +3,8 @@
 Few random requests name an existing object or meet all rules. `admin/schema.rs` creates the objects that the examples name.
 """
 
+from base64 import b64encode
+
 import schema_hooks  # noqa: F401
 import schemathesis
 from schemathesis.generation.meta import TestPhase
@@ -19,6 +21,8 @@ EXAMPLES = {
     "update_user": {"name": "pump", "body": {"attributes": {"floor": "2", "room": None}, "expires_at": YEAR_2100}},
     "delete_user": {"name": "valve"},
     "check_user_import": {"body": IMPORT},
+    "read_user_file": {"generate": True, "body": {"content_base64": b64encode(b"name,password\nchosen,x\nrandom,").decode()}},
+    "hash_passwords": {"body": {"passwords": ["x"]}},
     "import_users": {"replace": True, "body": IMPORT},
     "export_users": {"limit": 2},
     "delete_users": {"body": {"names": ["lamp", "unknown"]}},

@@ -26,6 +26,7 @@ RULES = [
     r"(users\[\d+\]\.)?(name: must|password_hash: |attributes)",
     r"(user|topic): (must not|.* is not a topic filter)",
     r"topics: ",
+    r"content_base64: must be Base64",
 ]
 
 

@@ -1,7 +1,8 @@
-//! Passwords in requests for one user, and their hashes.
+//! Passwords in requests, and their hashes.
 
 use dunlin_api::ErrorCode;
 use dunlin_api::access::NewPassword;
+use dunlin_api::user_transfer::{ChosenPasswords, MAX_PASSWORDS_PER_REQUEST, PasswordHashes};
 use dunlin_auth::{GeneratedPassword, generate_password, hash_password};
 use dunlin_catalog::edit::{MAX_HASH_BYTES, MAX_PASSWORD_BYTES, check_hash};
 use serde_json::Value;
@@ -9,6 +10,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use super::tenant_checks;
+use crate::call::Call;
 use crate::http::guard::Caller;
 use crate::http::reply::{self, Answer, Reply};
 
@@ -30,6 +32,21 @@ pub async fn new_hash(caller: &Caller, request: NewPassword) -> Answer<(String, 
         _ => "set either `password`, `password_hash` or `generate`".into(),
     };
     Err(reply::bad_request(&problem))
+}
+
+/// Handles `access/users/hash`. Each password waits for its own turn, so other callers get theirs in between.
+pub async fn hash_many(_: &Call, request: ChosenPasswords) -> Answer<PasswordHashes> {
+    if request.passwords.len() > MAX_PASSWORDS_PER_REQUEST {
+        let what = format!(
+            "passwords: must have at most {MAX_PASSWORDS_PER_REQUEST} entries: send several requests"
+        );
+        return Err(reply::bad_request(&what));
+    }
+    let mut hashes = Vec::new();
+    for password in request.passwords {
+        hashes.push(hash(password).await?);
+    }
+    Ok(PasswordHashes { hashes })
 }
 
 /// Checks a hash that the caller has sent. The error contains no part of it.
@@ -57,7 +74,7 @@ async fn hash(password: Value) -> Answer<String> {
     hashed.map_err(|error| hashing_failure(&error.to_string()))
 }
 
-fn hashing_failure(error: &str) -> Reply {
+pub fn hashing_failure(error: &str) -> Reply {
     let what = format!("cannot hash the password: {error}");
     reply::error(ErrorCode::Unavailable, &what)
 }

@@ -1,7 +1,7 @@
 //! `access/users`: imports managed users with their password hashes, attributes and dates.
 //!
 //! The routes are not below `users`, where each path is the name of a user. They take no chosen passwords, because
-//! hashing thousands of them would take CPU time from clients for minutes.
+//! hashing thousands of them takes minutes. Callers get those hashes from `access/users/hash`, a few at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

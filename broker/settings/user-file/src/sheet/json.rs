@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_catalog::edit::MAX_USERS;
 use serde::de::IgnoredAny;
 use serde_json::{Deserializer, Map, Value};
 
 use super::header::{Header, NO_LINE};
-use super::rows::too_many_rows;
+use super::limits::Limits;
 use crate::csv::{Cell, Record, needs_escape};
 use crate::error::{Error, Result, bail, format_err};
 use crate::problems::Places;
@@ -49,8 +48,8 @@ pub fn is_json(text: &str) -> bool {
 ///
 /// # Errors
 /// The text is not JSON, or has other values than users.
-pub fn parse(text: &str) -> Result<Table<'_>> {
-    let users = entries(text)?;
+pub fn parse(text: &str, limits: Limits) -> Result<Table<'_>> {
+    let users = entries(text, limits)?;
     let mut fields = BTreeSet::<String>::new();
     for (number, user) in (1_usize..).zip(&users) {
         if !user.starts_with('{') {
@@ -141,20 +140,20 @@ fn parse_user(text: &str) -> serde_json::Result<Map<String, Value>> {
 }
 
 /// Checks the syntax of a file, and returns the text of each value that should be a user.
-fn entries(text: &str) -> Result<Vec<&str>> {
+fn entries(text: &str, limits: Limits) -> Result<Vec<&str>> {
     for value in Deserializer::from_str(text).into_iter::<IgnoredAny>() {
         value.map_err(|error| {
             format_err!("is not valid JSON: {error}; correct it, and remove any comments and trailing commas")
         })?;
     }
-    let mut entries = Vec::from_iter(values(text).take(MAX_USERS + 1));
+    let mut entries = Vec::from_iter(values(text).take(limits.rows() + 1));
     if let [only] = entries[..]
         && let Some(array) = user_array(only)
     {
-        entries = Vec::from_iter(values(array).take(MAX_USERS + 1));
+        entries = Vec::from_iter(values(array).take(limits.rows() + 1));
     }
-    if entries.len() > MAX_USERS {
-        return Err(too_many_rows());
+    if entries.len() > limits.rows() {
+        return Err(limits.too_many_rows());
     }
     Ok(entries)
 }

@@ -1,3 +1,4 @@
+use dunlin_catalog::edit::{MAX_USERS, MAX_USERS_PER_IMPORT};
 use dunlin_text::decode::decode;
 use proptest::prelude::*;
 
@@ -116,6 +117,33 @@ fn json_files_have_limits() {
         ),
     ] {
         let error = Sheet::parse(&text, None).err().expect("an error");
+        assert!(error.to_string().contains(part), "{error}");
+    }
+}
+
+#[test]
+fn the_file_of_a_request_has_lower_limits() {
+    let full = "a\n".repeat(MAX_USERS_PER_IMPORT);
+    assert!(Sheet::parse_request(&format!("name\n\n{full}")).is_ok());
+    let headings = |count: usize| String::from_iter((0..count).map(|n| format!(",attribute.a{n}")));
+    let empty_cells = format!("a{}\n", ",".repeat(64));
+    for (text, part) in [
+        (format!("name\n{full}b"), "more than 25000 rows"),
+        (
+            "{}".repeat(MAX_USERS_PER_IMPORT + 1),
+            "more than 25000 rows",
+        ),
+        (format!("name{}", headings(65)), "more than 64 columns"),
+        (
+            format!("name,attribute.{}", "a".repeat(65)),
+            "more than 64 bytes",
+        ),
+        (
+            format!("name{}\n{}", headings(64), empty_cells.repeat(3_126)),
+            "more than 200000 attributes",
+        ),
+    ] {
+        let error = Sheet::parse_request(&text).err().expect("an error");
         assert!(error.to_string().contains(part), "{error}");
     }
 }

@@ -68,7 +68,7 @@ impl<'a> Batches<'a> {
         for (index, batch) in rows.chunks(BATCH_USERS).enumerate() {
             set_progress(&progress, (index * BATCH_USERS) as u64, rows.len() as u64);
             let plan = self.ask(request.clone(), batch.iter())?;
-            self.has_changes.push(has_changes(&plan.counts));
+            self.has_changes.push(plan.counts.has_changes());
             add_plan(&mut sum, plan);
         }
         // Batches that each stay within the limits for users, rules and memory can exceed them together.
@@ -178,10 +178,6 @@ impl<'a> Batches<'a> {
             .with_optional("version", version)
             .with_flag("replace", self.options.replace)
     }
-}
-
-pub fn has_changes(counts: &ImportCounts) -> bool {
-    counts.created + counts.replaced + counts.updated.unwrap_or(0) + counts.rules.unwrap_or(0) > 0
 }
 
 /// Returns a note about the time for hashing the passwords, if that is long.

@@ -13,7 +13,7 @@ use dunlin_user_file::{Remedies, Row, Secret, Sheet};
 use serde_json::json;
 
 use super::algorithm;
-use super::batches::{Batches, describe_hashing_time, has_changes};
+use super::batches::{Batches, describe_hashing_time};
 use super::secrets::SecretOutput;
 use crate::arguments::UserImportOptions;
 use crate::commands::api_client::ApiClient;
@@ -70,7 +70,7 @@ pub fn import(options: &UserImportOptions) -> Result<()> {
     if let Some(note) = describe_hashing_time(&sheet.rows) {
         eprintln!("{note}");
     }
-    if options.dry_run || !has_changes(&plan.counts) {
+    if options.dry_run || !plan.counts.has_changes() {
         return report(&describe_plan(options, &plan, skipped));
     }
     let mut answer = batches.import(&mut sheet.rows, &output)?;
