@@ -4,7 +4,7 @@ use dunlin_codec::{Qos, ReasonCode};
 use dunlin_testkit::fleet::{Device, offer};
 use dunlin_testkit::managed::{get, password_of, rule, succeed};
 use dunlin_testkit::{Client, Daemon, LISTENER, Wait};
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::deleted_users::{lines, reload};
@@ -69,6 +69,38 @@ fn rules_follow_the_full_name_through_a_restart_and_end_with_the_user() {
         || get(&broker, "acl")["rules"].clone(),
         |rules| rules[0]["user"] == "ada@b" && rules[1]["user"] == "ada",
     );
+}
+
+#[test]
+fn the_rules_of_a_user_are_its_own_and_those_for_all_clients() {
+    let broker = start("");
+    for rule in [
+        rule("ada@a", "read", "own"),
+        rule("ada", "read", "namesake"),
+        rule("nevada@a", "read", "ada@a"),
+        json!({ "clients": "anonymous", "access": "read", "topic": "guests" }),
+        json!({ "clients": "all", "access": "read", "topic": "news" }),
+    ] {
+        succeed(&broker, "POST", "acl?confirm=true", &rule);
+    }
+    let column = |path: &str, list: &str, field: &str| {
+        let page = get(&broker, path);
+        let entries = page[list].as_array().expect("a list").iter();
+        Value::from_iter(entries.map(|entry| entry[field].clone()))
+    };
+    assert_eq!(
+        column("users", "users", "full_name"),
+        json!(["ada@a", "ada@b", null])
+    );
+    for (user, topics) in [
+        ("ada@a", json!(["own", "news"])),
+        ("ada@b", json!(["news"])),
+    ] {
+        assert_eq!(
+            column(&format!("acl?applies_to={user}"), "rules", "topic"),
+            topics
+        );
+    }
 }
 
 #[test]

@@ -258,6 +258,10 @@ fn only_the_operator_changes_what_affects_all_clients() {
     let only = rule("pump", "read", "devices/a");
     expect(&daemon, "wide", 403, "POST acl?confirm=true", &only);
     expect(&daemon, "operator", 200, "POST acl?confirm=true", &only);
+    for (caller, locked) in [("wide", json!(true)), ("operator", Value::Null)] {
+        let listed = expect(&daemon, caller, 200, "GET acl", &Value::Null);
+        assert_eq!(listed["rules"][0]["locked"], locked, "{caller}");
+    }
     expect(
         &daemon,
         "wide",

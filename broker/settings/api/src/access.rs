@@ -72,7 +72,7 @@ pub const RULES: Operation<(), Rules> = Operation::get(
     "Managed rules and the rules of ACL files",
 )
 .open_to_tenants()
-.parameters(&[SEARCH, LIMIT, AFTER, NODE]);
+.parameters(&[SEARCH, APPLIES_TO, LIMIT, AFTER, NODE]);
 
 pub const CREATE_RULE: Operation<RuleRecord, RuleCreated> =
     Operation::post("create_rule", "acl", "Create a managed rule")
@@ -103,6 +103,10 @@ pub const CONFIRM: Parameter = Parameter::flag(
 const SEARCH: Parameter = Parameter::text(
     "search",
     "Only entries with this text in their user name or topic, ignoring case",
+);
+pub const APPLIES_TO: Parameter = Parameter::text(
+    "applies_to",
+    "Only the rules for this user and for all clients, on the listeners where the user can log in",
 );
 pub const ATTRIBUTE: Parameter = Parameter::text(
     "attribute",
@@ -276,6 +280,8 @@ responses! {
         /// Password file whose user of the same name takes precedence over this managed one.
         pub overridden_by: Option<String>,
     } optional {
+        /// `NAME@TENANT` for a user in the password file of a tenant's listener. Rules and bans need this name.
+        pub full_name: Option<String>,
         /// Attributes of a managed user.
         pub attributes: Option<BTreeMap<String, String>>,
         /// Time of the creation, in milliseconds since 1970. Unknown for users from before release 0.6.0.
@@ -319,6 +325,9 @@ responses! {
         pub access: String,
         /// Topic filter.
         pub topic: String,
+    } optional {
+        /// True for the last rule if the caller is not the broker's operator, who alone may delete it.
+        pub locked: Option<bool>,
     }
 
     /// Result of a change of users or rules.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dunlin_api::access::{ATTRIBUTE, AccessPage, USES_OLD_PASSWORD};
+use dunlin_api::access::{APPLIES_TO, ATTRIBUTE, AccessPage, USES_OLD_PASSWORD};
 use dunlin_api::parameter::AFTER;
 use dunlin_auth::AccessPolicy;
 use dunlin_catalog::Catalog;
@@ -26,6 +26,8 @@ pub struct Listing {
     search: String,
     attributes: Vec<LabelCondition>,
     pub uses_old_password: Option<bool>,
+    /// Full name of the user whose rules to list.
+    pub applies_to: Option<String>,
     pub after: String,
     pub limit: usize,
 }
@@ -45,6 +47,7 @@ impl Listing {
             search: call.text("search").unwrap_or_default().to_lowercase(),
             attributes,
             uses_old_password: call.flag(USES_OLD_PASSWORD.name),
+            applies_to: call.text(APPLIES_TO.name).map(Into::into),
             after: call.text(AFTER.name).unwrap_or_default().to_owned(),
             limit: call.limit(),
         })

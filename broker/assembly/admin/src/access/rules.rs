@@ -19,11 +19,20 @@ use crate::http::reply::{self, Answer};
 use crate::tenant_scope::{self, OwnUsers};
 
 pub async fn page(call: &Call) -> Answer<Rules> {
-    Listing::respond(call, list).await
+    let mut page = Listing::respond(call, list).await?;
+    if let [only] = &mut page.rules[..]
+        && call.caller.is_limited()
+    {
+        let catalog = call.admin.catalog.current();
+        let effect = Scope::for_caller(call).effect_of_deleting_last_rule(&catalog);
+        only.locked = effect.map(|_| true);
+    }
+    Ok(page)
 }
 
 fn list(listing: &Listing) -> Rules {
-    let files = listing.policies().filter_map(AccessPolicy::acl_file);
+    let policies = policies_of_user(listing);
+    let files = policies.iter().filter_map(|policy| policy.acl_file());
     let files = files.filter_map(|file| Some((file.path()?.display().to_string(), file)));
     let files: BTreeMap<_, _> = files.collect();
     let configured = files.iter().flat_map(|(path, file)| {
@@ -32,9 +41,16 @@ fn list(listing: &Listing) -> Rules {
     });
     let mut managed = listing.catalog.rules();
     managed.retain(|_, rule| token_checks::shows_rule(&listing.caller, &listing.own_users, rule));
+    let has_own_files = !policies.is_empty() && !policies.iter().any(|it| it.uses_managed_rules());
+    if listing.applies_to.is_some() && has_own_files {
+        managed.clear();
+    }
     let managed = managed.into_iter().map(|(id, rule)| (None, id, rule));
     let found = managed.chain(configured).filter(|(_, _, rule)| {
         listing.matches(&rule.topic) || rule.user.as_ref().is_some_and(|it| listing.matches(it))
+    });
+    let found = found.filter(|(_, _, rule)| {
+        listing.applies_to.is_none() || rule.user == listing.applies_to || rule.clients == "all"
     });
     let found = found.map(|(file, number, rule)| {
         let key = format!("{} {number:010}", file.unwrap_or_default());
@@ -50,9 +66,27 @@ fn list(listing: &Listing) -> Rules {
         user: rule.user,
         access: rule.access,
         topic: rule.topic,
+        locked: None,
     });
     let rules = rules.collect();
     Rules { rules, page }
+}
+
+/// Returns the policies of the listeners on which the user of the request can log in, or else all policies.
+fn policies_of_user(listing: &Listing) -> Vec<&AccessPolicy> {
+    let mut policies = Vec::from_iter(listing.policies());
+    let Some(user) = &listing.applies_to else {
+        return policies;
+    };
+    let is_managed = listing.catalog.has_user(user);
+    let has_user = |policy: &AccessPolicy| {
+        policy.has_file_user(user) || is_managed && policy.uses_managed_users()
+    };
+    // The broker has no list of the names in certificates, or of those that plugins admit.
+    if policies.iter().any(|policy| has_user(policy)) {
+        policies.retain(|policy| has_user(policy) || !policy.has_passwords());
+    }
+    policies
 }
 
 pub async fn create(call: &Call, rule: RuleRecord) -> Answer<RuleCreated> {

@@ -113,6 +113,7 @@ fn describe(listing: &Listing, name: &str, file: Option<&str>) -> User {
         Some(file) => User {
             name: name.into(),
             file: Some(file.into()),
+            full_name: full_name(listing, name, file),
             ..User::default()
         },
         None => User {
@@ -120,6 +121,14 @@ fn describe(listing: &Listing, name: &str, file: Option<&str>) -> User {
             ..profiles::describe(&listing.catalog, name)
         },
     }
+}
+
+/// Returns the name of a user in a password file with the tenant of its listener, if there is one.
+fn full_name(listing: &Listing, name: &str, file: &str) -> Option<String> {
+    let mut policies = listing.policies();
+    let policy = policies.find(|it| password_file_with_user(it, name).as_deref() == Some(file))?;
+    let full_name = policy.tenancy().name_of_file_user(name);
+    (full_name != name).then(|| full_name.into_owned())
 }
 
 /// Appends the number of matching managed users to a cursor, so that the next page need not read all names again.
