@@ -58,6 +58,20 @@ fn expect_hidden(broker: &Daemon, token: &str) {
 }
 
 #[test]
+fn the_list_says_which_tokens_have_expired_and_why_none_can_be_created() {
+    let broker = Daemon::with(
+        "store = 'memory'\nadmin.address = '127.0.0.1:0'\nadmin.tokens = [\
+         { name = 'new', token = 'new-0123456789abcdef', role = 'admin' }, \
+         { name = 'old', token = 'old-0123456789abcdef', role = 'read', expires_at = '2020-01-01' }]\n",
+    );
+    let (_, listed) = send(&broker, "new-0123456789abcdef", "GET tokens", &Value::Null);
+    assert!(listed["cannot_create"].is_string(), "{listed}");
+    let tokens = listed["tokens"].as_array().expect("a list").iter();
+    let expired = tokens.filter(|token| token["expired"] == true);
+    assert_eq!(Vec::from_iter(expired.map(|token| &token["name"])), ["old"]);
+}
+
+#[test]
 fn a_token_is_shown_once_survives_a_crash_and_can_be_revoked() {
     let mut broker = Daemon::with("");
     let line = "tokens add backend --role publish --topic a/# --expires 90d";

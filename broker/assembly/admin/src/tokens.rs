@@ -23,6 +23,7 @@ use crate::tenant_scope;
 
 /// Start of each managed token, by which people and secret scanners can recognize it.
 const PREFIX: &str = "dunlin_";
+const NO_DATA_DIR: &str = "managed tokens are stored in data_dir, which this broker does not use because of store = \"memory\"";
 
 pub async fn list(call: &Call) -> Answer<ApiTokens> {
     let own = &call.caller.tenant;
@@ -45,11 +46,20 @@ pub async fn list(call: &Call) -> Answer<ApiTokens> {
             managed: true,
             created_at: Some(record.created_at),
             created_by,
+            ..ApiToken::default()
         });
     }
     tokens.retain(|token| own.is_none() || token.tenant == *own);
     tokens.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(ApiTokens { tokens })
+    let now = system_time_ms();
+    for token in &mut tokens {
+        token.expired = token.expires_at.is_some_and(|end| end <= now);
+    }
+    let cannot_create = (!call.admin.catalog.is_writable()).then(|| NO_DATA_DIR.into());
+    Ok(ApiTokens {
+        tokens,
+        cannot_create,
+    })
 }
 
 pub async fn create(call: &Call, request: NewApiToken) -> Answer<ApiTokenCreated> {
@@ -204,8 +214,7 @@ fn expiry(call: &Call, wanted: Option<u64>, now: u64) -> Answer<Option<u64>> {
 async fn change(call: &Call, edit: impl Fn(&mut Catalog) -> Answer<()>) -> Answer<Vec<String>> {
     let admin = &call.admin;
     if !admin.catalog.is_writable() {
-        let what = "managed tokens are stored in data_dir, which this broker does not use because of store = \"memory\"";
-        return Err(reply::error(ErrorCode::Forbidden, what));
+        return Err(reply::error(ErrorCode::Forbidden, NO_DATA_DIR));
     }
     admin.catalog.check_available().map_err(commit_failure)?;
     let prepare = |base: &Catalog| {

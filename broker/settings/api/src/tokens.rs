@@ -72,6 +72,8 @@ responses! {
     pub struct ApiTokens {
         /// Tokens by name, including expired ones.
         pub tokens: Vec<ApiToken>,
+        /// Reason why tokens cannot be created.
+        pub cannot_create: Option<String>,
     }
 
     /// Token for the API, without its secret.
@@ -86,6 +88,8 @@ responses! {
         pub topics: Vec<String>,
         /// End in milliseconds since 1970.
         pub expires_at: Option<u64>,
+        /// Whether the end has passed.
+        pub expired: bool,
         /// Whether the token was created through the API. All others are from the settings of the node that answers.
         pub managed: bool,
         /// Creation of a managed token, in milliseconds since 1970.

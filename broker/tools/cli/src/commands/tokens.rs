@@ -33,7 +33,7 @@ const COLUMNS: [Column<ApiToken>; 6] = [
 /// The broker cannot be reached or returned an error.
 pub fn tokens(command: TokensCommand) -> Result<()> {
     match command {
-        TokensCommand::List(api) => call_and_show(&api, LIST, |ApiTokens { tokens }| {
+        TokensCommand::List(api) => call_and_show(&api, LIST, |ApiTokens { tokens, .. }| {
             format_items_or(COLUMNS, &tokens, "No tokens.")
         }),
         TokensCommand::Add {
