@@ -1,140 +1,136 @@
 // @ts-check
-// Dialogs that change managed users and access rules.
+// Actions that change managed users and access rules.
 
-import { post, query, remove } from "./api.js";
+import { action } from "./actions.js";
+import { callOperation, get, query } from "./api.js";
 import { caller } from "./caller.js";
-import { fill, h } from "./dom.js";
-import { field, formDialog, select, textInput } from "./forms.js";
-import { commands, withCode } from "./parts.js";
-import { generatePassword } from "./user-sheet.js";
-import { joinNames } from "./words.js";
+import { h } from "./dom.js";
+import { field, select, textInput } from "./forms.js";
+import { notesOn } from "./loading.js";
+import { commands } from "./parts.js";
+import { overlapField, profileFields } from "./user-profile.js";
+import { RequestError, shortened, some } from "./words.js";
 
 /**
  * Response to `GET access`.
  * @typedef {object} Access
- * @property {number} version
  * @property {string[]} user_listeners
  * @property {string[]} rule_listeners
  * @property {string | null} cannot_create_users
  * @property {string | null} cannot_create_rules
  * @property {string[]} first_user_effects
- * @property {string | null} first_rule_effect
- * @property {string | null} last_rule_effect
  */
 /**
- * @typedef {object} Rule
- * @property {number | null} id
- * @property {string | null} file
- * @property {number | null} line
- * @property {string} clients
- * @property {string | null} user
- * @property {"read" | "write" | "readwrite" | "deny" | "deny-read" | "deny-write"} access
- * @property {string} topic
+ * @typedef {{ id: number | null, managed: boolean, locked?: boolean, file: string | null, line: number | null, clients: string,
+ *   user: string | null, access: "read" | "write" | "readwrite" | "deny" | "deny-read" | "deny-write", topic: string }} Rule
  */
-/**
- * The page that opens a dialog.
- * @typedef {{ access: () => Access, version: () => number, refresh: () => Promise<unknown> }} Editor
- */
-/**
- * @typedef {object} Change
- * @property {string} title
- * @property {Element[]} [fields]
- * @property {(access: Access) => (string | null)[]} effects Consequences that the operator confirms.
- * @property {string} verb Label of the button.
- * @property {(values: Record<string, string>, parameters: string) => Promise<Result>} send
- * @property {string} done Notice after the change.
- */
-/** @typedef {{ missing: string[], warnings?: string[] }} Result */
+
+/** Largest page of clients. */
+const MAX_CLIENTS = 1000;
 
 /** @param {Rule} rule */
 export const describeClients = ({ clients, user }) =>
-  user ?? (clients === "all" ? "All clients" : "Clients without a user name");
+  (user ? shortened(user) : clients === "all" ? "All clients" : "Clients without a user name");
 
-/** @param {Editor} editor */
-export const addUser = (editor) => open(editor, {
-  title: "Add user", verb: "Add", done: "User added.",
-  fields: [field("User name", userInput("name")), passwordField("Password")],
-  effects: (access) => access.first_user_effects,
-  send: ({ name, password }, parameters) => post("users" + parameters, { name, password }),
+/** @param {Access} access */
+export const addUser = (access) => action({
+  operation: "create_user", label: "Add user", look: "main", isPossible: !access.cannot_create_users, done: withPassword("User added."),
+  ask() {
+    const password = passwordFields("Password"), profile = profileFields();
+    return {
+      verb: "Add", fields: [field("User name", userInput("name")), password.nodes, profile.nodes], effects: access.first_user_effects,
+      send: ({ call, values }) => call({ body: { name: values.name, ...password.body(), ...profile.changes() } }),
+    };
+  },
 });
 
-/** @param {Editor} editor @param {string} name */
-export const changePassword = (editor, name) => open(editor, {
-  title: `Change the password of ${name}`, verb: "Change", done: "Password changed.",
-  // Password managers expect a user name next to a password.
-  fields: [h("input", { autocomplete: "username", value: name, hidden: true }), passwordField("New password")],
-  effects: () => ["Connected clients of this user are disconnected. They keep their sessions, and need the new password."],
-  send: ({ password }, parameters) => post(`users/${encodeURIComponent(name)}${parameters}`, { password }),
+/** @param {string} name */
+export const changePassword = (name) => action({
+  operation: "set_password", label: "Set password", target: name, parameters: { name }, done: withPassword("Password changed."),
+  async ask() {
+    const clients = await get("clients" + query({ user: name, limit: 1 }));
+    const password = passwordFields("New password"), overlap = overlapField("The old password ends");
+    return {
+      // Password managers expect a user name next to a password.
+      fields: [h("input", { autocomplete: "username", value: name, hidden: true }), password.nodes, overlap.node, notesOn(clients)],
+      effects: [`The user has ${some(clients.connected, "connected client")}. When the old password ends, those that have used it `
+        + "are disconnected, and keep their sessions."],
+      send: ({ call }) => call({ body: { ...password.body(), ...overlap.body() } }),
+    };
+  },
 });
 
-/** @param {Editor} editor @param {string} name */
-export const deleteUser = (editor, name) => open(editor, {
-  title: `Delete ${name}?`, verb: "Delete", done: "User deleted.",
-  effects: () => ["Clients of this user are disconnected on all nodes, and their wills are not published.",
-    "The user's sessions, queued messages and managed rules are deleted."],
-  send: (_, parameters) => remove(`users/${encodeURIComponent(name)}${parameters}`),
+/** @param {string} name */
+export const deleteUser = (name) => action({
+  operation: "delete_user", label: "Delete", target: name, look: "danger", parameters: { name }, done: () => "User deleted.",
+  async ask() {
+    const [page, preview] = await Promise.all([get("clients" + query({ user: name, limit: MAX_CLIENTS })),
+      callOperation("delete_users", { dry_run: true }, { names: [name] })]);
+    /** @type {{ queued_messages: number }[]} */
+    const clients = page.clients;
+    const queued = clients.reduce((sum, client) => sum + client.queued_messages, 0);
+    return { effects: [`Disconnects ${some(page.connected, "client")}, without publishing wills.`,
+      `Deletes ${some(page.total, "session")} with ${page.next ? "at least " : ""}${some(queued, "queued message")}, and `
+        + `${some(preview.deleted_rules.length, "managed rule")}.`, ...notesOn(page).flat()] };
+  },
 });
 
-/** @param {Editor} editor */
-export function addRule(editor) {
-  const name = userInput("user"), user = field("User name", name);
-  const hint = h("small", { hidden: true }, "%u stands for the user name, and %c for the client ID.");
-  const clients = select("clients", { user: "One user",
-    ...(!caller.tenant && { all: "All clients", anonymous: "Clients without a user name" }) });
-  clients.onchange = () => {
-    user.hidden = name.disabled = clients.value !== "user";
-    hint.hidden = clients.value !== "all";
-  };
-  const access = select("access", { readwrite: "Read and write", read: "Read", write: "Write", deny: "Deny" });
-  open(editor, {
-    title: "Add rule", verb: "Add", done: "Rule added.",
-    fields: [field("Clients", clients), user, field("Access", access), field("Topic filter", textInput("topic")), hint],
-    effects: (access) => [access.first_rule_effect],
-    send: (rule, parameters) => post(`acl${parameters}&confirm=true`, rule),
-  });
-}
+/** @param {Access} access @param {string} userName Initial value of the field. */
+export const addRule = (access, userName) => action({
+  operation: "create_rule", label: "Add rule", look: "main", isPossible: !access.cannot_create_rules, done: () => "Rule added.",
+  async ask() {
+    const name = userInput("user", userName), user = field("User name", name);
+    const hint = h("small", { hidden: true }, "%u stands for the user name, and %c for the client ID.");
+    const clients = select("clients", { user: "One user", ...(!caller.tenant && { all: "All clients", anonymous: "Clients without a user name" }) });
+    clients.onchange = () => {
+      user.hidden = name.disabled = clients.value !== "user";
+      hint.hidden = clients.value !== "all";
+    };
+    const rights = select("access", { readwrite: "Read and write", read: "Read", write: "Write", deny: "Deny" });
+    const { effect, send } = await ruleChange("first_rule_effect");
+    const fields = [field("Clients", clients), user, field("Access", rights), field("Topic filter", textInput("topic")), hint];
+    return { verb: "Add", fields, effects: [effect], send };
+  },
+});
 
-/** @param {Editor} editor @param {Rule} rule */
-export const deleteRule = (editor, rule) => open(editor, {
-  title: `Delete rule ${rule.id}?`, verb: "Delete", done: "Rule deleted.",
-  effects: (access) => [`${describeClients(rule)}: ${rule.access} ${rule.topic}`, access.last_rule_effect],
-  send: (_, parameters) => remove(`acl/${rule.id}${parameters}&confirm=true`),
+/** @param {Rule} rule */
+export const deleteRule = (rule) => action({
+  operation: "delete_rule", label: "Delete", target: `rule ${rule.id}`, look: "danger", parameters: { rule: rule.id },
+  isPossible: rule.managed && !rule.locked, done: () => "Rule deleted.",
+  async ask() {
+    const { effect, send } = await ruleChange("last_rule_effect");
+    return { effects: [h("span", `${describeClients(rule)}: ${rule.access} ${shortened(rule.topic)}`), effect], send };
+  },
 });
 
 /**
- * Shows a dialog for a change, with its effects.
- * @param {Editor} editor
- * @param {Change} change
+ * Prepares a change of the rules. The first and the last rule affect all clients, which it confirms only after showing it.
+ * @param {"first_rule_effect" | "last_rule_effect"} name Field of `GET access`.
  */
-function open(editor, { title, fields = [], effects, verb, send, done }) {
-  const consequences = h("ul");
-  let version = 0;
-  // The dialog confirms only the effects that it shows, so it sends the version to which they belong.
-  const showEffects = () => {
-    version = Math.min(editor.version(), editor.access().version);
-    fill(consequences, effects(editor.access()).map((text) => text && h("li", withCode(text))));
-  };
-  showEffects();
-  formDialog({
-    title, verb, content: [fields, consequences], refresh: () => editor.refresh().finally(showEffects),
-    async send(values) {
-      const { missing, warnings = [] } = await send(values, query({ version: String(version) }));
-      const pending = missing.length ? [`Not yet in effect on ${joinNames(missing)}.`] : [];
-      return [done, ...warnings, ...pending].join(" ");
-    },
+async function ruleChange(name) {
+  let effect = (await get("access"))[name];
+  /** @param {import("./actions.js").Step} step */
+  const send = ({ call, values }) => call({ parameters: { confirm: Boolean(effect) }, body: values }).catch(async (error) => {
+    if (error.status !== 428) throw error;
+    effect = (await get("access"))[name];
+    throw new RequestError(`Someone else has changed the rules. ${effect ?? ""} Confirm again to continue.`, error.status);
   });
+  return { effect, send };
 }
 
 /** @param {string} name */
-const userInput = (name) => textInput(name, { placeholder: caller.tenant && "ada@" + caller.tenant });
+const userInput = (name, value = "") => textInput(name, { value, placeholder: caller.tenant && "ada@" + caller.tenant });
 
 /** @param {string} label */
-function passwordField(label) {
-  const shown = h("div");
-  const input = h("input", { name: "password", type: "password", required: true, autocomplete: "new-password", oninput: () => fill(shown) });
-  function onclick() {
-    input.value = generatePassword();
-    fill(shown, h("small", "Copy it now. The broker only keeps its hash."), commands(input.value));
-  }
-  return h("div.fields", field(label, input), h("div", h("button", { type: "button", onclick }, "Generate password")), shown);
+function passwordFields(label) {
+  const input = textInput("password", { type: "password", autocomplete: "new-password" });
+  const onchange = () => input.toggleAttribute("disabled");
+  return {
+    nodes: [field(label, input), h("label.generate", h("input", { type: "checkbox", onchange }), "Generate a password")],
+    body: () => (input.disabled ? { generate: true } : { password: input.value }),
+  };
 }
+
+/** Reports a result, with the password if the broker has generated one. @param {string} text */
+const withPassword = (text) => (/** @type {{ password?: string }} */ { password }) =>
+  (password ? [h("p", text, " Copy the password now. The broker only keeps its hash."), commands(password)] : text);
