@@ -1,9 +1,10 @@
 //! Every route with every kind of caller. A new route fails the test until it is in one of the tables.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 
 use dunlin_testkit::{Daemon, dial};
+use serde_json::{Value, json};
 
 use crate::tenant_admins::{OPERATOR, header, token};
 
@@ -164,6 +165,14 @@ fn status(broker: &Daemon, authorization: &str, method: &str, path: &str) -> u16
         .expect("a status")
 }
 
+/// Returns the method and path of each operation that `GET me` lists for a caller.
+fn own_operations(broker: &Daemon, caller: &str) -> Vec<Value> {
+    let (_, _, text) = broker.http_with("GET", "/api/v1/me", &header(caller), "");
+    let me: Value = serde_json::from_str(&text).expect("JSON");
+    let operations = me["operations"].as_object().expect("operations");
+    operations.values().cloned().collect()
+}
+
 fn start() -> Daemon {
     let mut tokens = vec![token("operator", "admin", None)];
     tokens.extend(ROLES.map(|role| token(role, role, None)));
@@ -215,10 +224,19 @@ fn the_tables_agree_with_the_openapi_description() {
 #[test]
 fn every_route_admits_exactly_its_callers() {
     let broker = start();
+    let mut listed = BTreeMap::new();
     for ([needed, method, path], scoped, is_open) in expected_routes() {
+        let endpoint = json!({ "method": method, "path": path });
         let path = example(path);
         assert_eq!(status(&broker, "", method, &path), 401, "{method} {path}");
-        let expect = |caller: &str, is_allowed: bool| {
+        let mut expect = |caller: &str, is_allowed: bool| {
+            let known = listed.entry(caller.to_owned());
+            let operations = known.or_insert_with(|| own_operations(&broker, caller));
+            assert_eq!(
+                operations.contains(&endpoint),
+                is_allowed,
+                "{endpoint} in `GET me` of {caller}"
+            );
             let status = status(&broker, &header(caller), method, &path);
             assert!(
                 ![401, 405, 500].contains(&status) && (status != 403) == is_allowed,

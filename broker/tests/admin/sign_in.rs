@@ -25,7 +25,12 @@ fn a_sign_in_survives_a_restart_and_ends_with_the_sign_out() {
     daemon.start_again();
     let expected =
         json!({ "name": "ada", "role": "operate", "tenant": null, "can_sign_out": true });
-    assert_eq!(me(&daemon, &token), (200, expected));
+    let (status, mut caller) = me(&daemon, &token);
+    let fields = caller.as_object_mut().expect("an object");
+    let operations = fields.remove("operations").expect("operations");
+    assert_eq!((status, caller), (200, expected));
+    let endpoint = json!({ "method": "POST", "path": "sign-out" });
+    assert_eq!(operations["sign_out"], endpoint);
     let stored = std::fs::read_to_string(daemon.file("dunlin-data/access.json")).expect("a file");
     assert!(!stored.contains(&token));
 

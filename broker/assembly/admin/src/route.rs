@@ -3,6 +3,7 @@
 use std::pin::Pin;
 
 use dunlin_api::operation::{AnsweredBy, Contract, Describe, Events, File, Operation};
+use dunlin_api::{ErrorCode, scopes};
 use dunlin_config::AdminRole;
 use dunlin_text::percent;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -10,11 +11,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::call::Call;
-use crate::http::guard;
+use crate::http::guard::{self, Caller};
 use crate::http::reply::{self, Answer, Reply};
 use crate::http::request_body::{BodyLimits, parse_json};
 use crate::http::stream::{self, Download, Stream};
 use crate::peers::replies::NodeReplies;
+use crate::tenant_scope;
 
 /// Function that handles the requests of a route, and whose result is the type of the route's response.
 pub trait Handler<T>: AsyncFn(&Call) -> Answer<T> + Copy + Send + Sync + 'static {}
@@ -139,6 +141,25 @@ impl Route {
     /// Returns the minimum role of the caller's token.
     pub fn role(&self) -> AdminRole {
         guard::admin_role(self.contract.role)
+    }
+
+    /// Checks whether the caller's role and tenant allow this route.
+    pub fn check_role(&self, caller: &Caller) -> Answer<()> {
+        tenant_scope::check_route(caller, self.contract.is_open_to_tenants)?;
+        if caller.role.includes(self.role()) {
+            return Ok(());
+        }
+        let role = caller.role.as_str();
+        let mut roles = scopes::roles_for(&self.contract);
+        if roles.contains(&role) {
+            return Ok(());
+        }
+        roles.insert(0, self.role().as_str());
+        let needed = roles.join(" or ");
+        let what = format!(
+            "this request needs a token with the role {needed}, but this one has the role {role}"
+        );
+        Err(reply::error(ErrorCode::Forbidden, &what))
     }
 
     /// Matches a request path against the route. Returns the names and values of the placeholders, or `None` if the

@@ -1,12 +1,14 @@
 //! Callers of the API, and their sign-in with OpenID Connect.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::operation::{Audit, Operation, Role};
 
 pub const ME: Operation<(), Me> =
-    Operation::get("get_caller", "me", "Name, role and tenant of the caller")
+    Operation::get("get_caller", "me", "Name and rights of the caller")
         .role(Role::Metrics)
         .open_to_tenants();
 
@@ -37,6 +39,16 @@ responses! {
         pub tenant: Option<String>,
         /// Whether the token comes from a sign-in.
         pub can_sign_out: bool,
+        /// Operations that the caller's role and tenant allow, by `operationId`. A request can still be refused for its object.
+        pub operations: BTreeMap<String, Endpoint>,
+    }
+
+    /// Method and path of an operation.
+    pub struct Endpoint {
+        /// HTTP method, such as `GET`.
+        pub method: String,
+        /// Path below `/api/v1/`, with placeholders in braces.
+        pub path: String,
     }
 
     /// People who are signed in.

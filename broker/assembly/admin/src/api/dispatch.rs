@@ -4,9 +4,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dunlin_api::ErrorCode;
 use dunlin_api::operation::AnsweredBy;
 use dunlin_api::parameter::ParameterType;
-use dunlin_api::{ErrorCode, scopes};
 use dunlin_audit::notes;
 use hyper::body::{Body as _, Incoming};
 use hyper::http::request::Parts;
@@ -26,7 +26,6 @@ use crate::peers::identity;
 use crate::peers::replies::{NodeReplies, NodeReply};
 use crate::peers::request::NodeRequest;
 use crate::route::Route;
-use crate::tenant_scope;
 use crate::tenant_scope::shares::Slots;
 
 /// Changes and other requests with a body. They hold memory, and changes continue after their connection has closed.
@@ -98,7 +97,7 @@ async fn check_and_respond(
     // The entry of a refused request needs the parameters too, because they may name its target.
     let parameters = query::parse(head.uri.query(), route.contract.parameters);
     request.parameters = parameters.clone().unwrap_or_default();
-    check_role(caller, route)?;
+    route.check_role(caller)?;
     for (name, value) in &arguments {
         let kind = ParameterType::for_placeholder(name);
         if !query::accepts(kind, value) {
@@ -140,25 +139,6 @@ async fn check_and_respond(
     let reply = answer.unwrap_or_else(|refusal| refusal);
     request.log(reply.status());
     Ok(reply)
-}
-
-/// Checks whether the caller's role allows a route.
-pub(crate) fn check_role(caller: &Caller, route: &Route) -> Answer<()> {
-    tenant_scope::check_route(caller, route.contract.is_open_to_tenants)?;
-    if caller.role.includes(route.role()) {
-        return Ok(());
-    }
-    let role = caller.role.as_str();
-    let mut roles = scopes::roles_for(&route.contract);
-    if roles.contains(&role) {
-        return Ok(());
-    }
-    roles.insert(0, route.role().as_str());
-    let needed = roles.join(" or ");
-    let what = format!(
-        "this request needs a token with the role {needed}, but this one has the role {role}"
-    );
-    Err(reply::error(ErrorCode::Forbidden, &what))
 }
 
 /// Refuses a token that is no longer valid. A node without a majority may have missed the revocation of a managed token, so

@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use dunlin_api::feeds::{Queue, Stream};
+use dunlin_api::sign_in::Me;
 use dunlin_api::{self as api, Anything};
 use serde_json::Value;
 
@@ -247,7 +248,7 @@ fn data_and_callers() -> Vec<Route> {
         plain(api::operations::STATS, stats::get_counters_and_gauges),
         plain(api::audit::LIST, list::list),
         json(api::audit::EXCHANGE, exchange::audit::respond).limits(exchange::audit::BODY_LIMITS),
-        plain(api::sign_in::ME, current::me),
+        plain(api::sign_in::ME, me),
         json(api::sign_in::SIGN_OUT, current::sign_out),
         plain(api::sign_in::LIST, current::list),
         plain(api::sign_in::END, current::end),
@@ -256,6 +257,10 @@ fn data_and_callers() -> Vec<Route> {
         plain(api::tokens::DELETE, tokens::delete),
         plain(api::operations::OPENAPI, describe),
     ]
+}
+
+async fn me(call: &Call) -> Answer<Me> {
+    Ok(crate::sign_in::current::me(call, &ROUTES))
 }
 
 async fn describe(_: &Call) -> Answer<Anything> {

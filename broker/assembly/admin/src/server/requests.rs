@@ -141,7 +141,7 @@ async fn publish(
     // With a reservation, the connection makes room for the next one of a burst even before its body has arrived. A
     // request that gets none now tries again later, and only needs one to wait for a reply.
     let is_allowed = dispatch::find(&Method::POST, PUBLISH.contract.path)
-        .is_ok_and(|(route, _)| dispatch::check_role(caller, route).is_ok());
+        .is_ok_and(|(route, _)| route.check_role(caller).is_ok());
     if is_allowed && let Some(bytes) = request.body().size_hint().exact() {
         let bytes = bytes.min(BODY_LIMITS.bytes as u64) as usize;
         let _ = admin.waiting_requests.reserve(place, caller, bytes);

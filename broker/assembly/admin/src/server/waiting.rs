@@ -56,7 +56,7 @@ pub async fn handle(
         },
         Err(refusal) => return Some(refusal.reply()),
     };
-    if let Err(refusal) = dispatch::check_role(&caller, route) {
+    if let Err(refusal) = route.check_role(&caller) {
         return Some(refusal);
     }
     let reply = match timeout(TIMEOUT, startup.ask_member(question)).await {

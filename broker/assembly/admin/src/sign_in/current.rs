@@ -1,8 +1,9 @@
 //! `me`, `sign-out` and `sign-ins`: shows and ends the current sign-ins.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-use dunlin_api::sign_in::{Me, SignIn, SignIns, SignInsEnded, SignOut, SignedOut};
+use dunlin_api::sign_in::{Endpoint, Me, SignIn, SignIns, SignInsEnded, SignOut, SignedOut};
 
 use super::store;
 use crate::access::change::commit_failure;
@@ -10,14 +11,27 @@ use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::oidc::provider::system_time_ms;
 use crate::oidc::secrets::digest;
+use crate::route::Route;
 
-pub async fn me(call: &Call) -> Answer<Me> {
-    Ok(Me {
+/// Describes the caller, with those of `routes` that admit it.
+pub fn me(call: &Call, routes: &[Route]) -> Me {
+    let mut operations = BTreeMap::new();
+    for route in routes {
+        if route.check_role(&call.caller).is_ok() {
+            let endpoint = Endpoint {
+                method: route.contract.method.into(),
+                path: route.contract.path.into(),
+            };
+            operations.insert(route.contract.id.into(), endpoint);
+        }
+    }
+    Me {
         name: call.caller.name.clone(),
         role: call.caller.role.as_str().into(),
         tenant: call.caller.tenant.clone(),
         can_sign_out: own_sign_in(call).is_some(),
-    })
+        operations,
+    }
 }
 
 pub async fn sign_out(call: &Call, request: SignOut) -> Answer<SignedOut> {
