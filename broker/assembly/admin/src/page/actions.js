@@ -4,9 +4,9 @@
 import { callOperation } from "./api.js";
 import { may } from "./caller.js";
 import { fill, h } from "./dom.js";
-import { reloadViews } from "./loading.js";
-import { icon, notify, openDialog, showDialog, warning, withCode } from "./parts.js";
-import { RequestError, joinNames, sentence, shortened } from "./words.js";
+import { notesOn, reloadViews } from "./loading.js";
+import { failure, notify, openDialog, showDialog, withCode } from "./parts.js";
+import { RequestError, shortened } from "./words.js";
 
 /** @typedef {{ parameters?: Record<string, unknown>, body?: object }} Request Placeholders and query, and the JSON body. */
 /**
@@ -55,15 +55,21 @@ export function action(offered) {
 
 /** Runs an action unless it is already running. For forms in a page, whose button has `data-operation`. @param {Action} offered */
 export async function run(offered) {
-  const key = keyOf(offered), address = location.hash;
+  const key = keyOf(offered) + JSON.stringify(offered.body), address = location.hash;
   if (running.has(key)) return;
   running.add(key);
+  document.body.classList.add("working");
   try {
     if (!offered.ask) return await report(offered, await send(offered));
     const question = await offered.ask();
     if (location.hash === address) confirm(offered, question);
+  } catch (error) {
+    // The reason is often that the page is out of date.
+    reloadViews();
+    throw error;
   } finally {
     running.delete(key);
+    document.body.classList.toggle("working", running.size > 0);
   }
 }
 
@@ -71,8 +77,8 @@ export async function run(offered) {
 const keyOf = ({ operation, label, target, parameters }) => JSON.stringify([operation, label, target, parameters]);
 
 /** @param {Action} offered @param {Request} more */
-const send = ({ operation, parameters, body }, more = {}) =>
-  callOperation(operation, { ...parameters, ...more.parameters }, { ...body, ...more.body });
+const send = async ({ operation, parameters, body }, more = {}) =>
+  await callOperation(operation, { ...parameters, ...more.parameters }, { ...body, ...more.body }) ?? {};
 
 /** Shows the dialog of an action. It keeps the entered values if the broker refuses them. @param {Action} offered @param {Question} question */
 function confirm(offered, { effects = [], fields, isWide, verb = offered.label, startsAtOnce, send: step = ({ call }) => call() }) {
@@ -87,14 +93,15 @@ function confirm(offered, { effects = [], fields, isWide, verb = offered.label, 
     fill(problem);
     try {
       const values = /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
-      const result = await step({ values, call: async (more) => await send(offered, more) ?? {}, setVerb: (text) => fill(button, text) });
+      const result = await step({ values, call: (more) => send(offered, more), setVerb: (text) => fill(button, text) });
       if (result === null) return;
       dialog.close();
       await report(offered, result);
     } catch (error) {
       if (!(error instanceof RequestError) || !dialog.open) throw error;
-      fill(problem, icon("bad"), withCode(sentence(error.message)));
-      await reloadViews();
+      fill(problem, failure(error));
+      // The user can try again without waiting for this.
+      reloadViews();
     } finally {
       isSending = false;
       form.removeAttribute("aria-busy");
@@ -111,10 +118,9 @@ function confirm(offered, { effects = [], fields, isWide, verb = offered.label, 
 
 /** Reports a result. Its warnings and missing nodes stay on the screen until they are read. @param {Action} offered @param {any} result */
 async function report({ label, done }, result) {
-  const { warnings = [], missing = [] } = result ?? {}, outcome = done(result);
-  const notes = [...warnings, ...(missing.length ? [`No response from ${joinNames(missing)}, so the result is incomplete.`] : [])];
+  const outcome = done(result), notes = notesOn(result ?? {}, "the result");
   if (typeof outcome === "string" && !notes.length) notify(outcome);
-  else showDialog(label, typeof outcome === "string" ? h("p", outcome) : outcome, notes.map(warning));
+  else showDialog(label, typeof outcome === "string" ? h("p", outcome) : outcome, notes);
   await reloadViews();
   // The button may have disappeared with its row.
   if (document.activeElement === document.body) document.querySelector("main")?.focus({ preventScroll: true });
@@ -122,7 +128,7 @@ async function report({ label, done }, result) {
 
 // The second click of a double click, and a held Enter, would hit whatever has moved into the button's place.
 addEventListener("click", (event) => {
-  if (event.detail < 2 || !(/** @type {Element} */ (event.target)).closest("button")) return;
+  if (event.detail < 2 || !(/** @type {Element} */ (event.target)).closest("button, dialog")) return;
   event.preventDefault();
   event.stopPropagation();
 }, { capture: true });

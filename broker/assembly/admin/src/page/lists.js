@@ -15,14 +15,21 @@ const SEARCH_DELAY = 200;
  * @param {() => unknown} changed
  */
 export function searchField(hint, changed, name = "search") {
-  let typing = 0;
+  let typing = 0, searched = "";
   function oninput() {
     clearTimeout(typing);
-    typing = setTimeout(changed, SEARCH_DELAY);
+    typing = setTimeout(() => {
+      typing = 0;
+      changed();
+    }, SEARCH_DELAY);
   }
   const node = /** @type {HTMLInputElement} */ (h("input", { type: "search", placeholder: hint, "aria-label": hint, oninput,
     "aria-keyshortcuts": "/", value: new URLSearchParams(location.hash.split("?")[1]).get(name) ?? "" }));
-  const text = () => node.value.trim();
+  // Until `changed` is called, the page still shows the answer to the previous text.
+  function text() {
+    if (!typing) searched = node.value.trim();
+    return searched;
+  }
   /** Returns whether one of the values contains the text, ignoring case. @param {...unknown} values */
   const matches = (...values) => values.some((value) => String(value ?? "").toLowerCase().includes(text().toLowerCase()));
   return { node, text, matches };
@@ -50,37 +57,47 @@ export function table(classes, head, rows, nothing) {
  *   limit: number, entries: (page: T) => unknown[] }} source
  */
 export function pagedView(signal, { path, parameters = () => ({}), limit, entries, show, ...source }) {
-  const position = h("p"), back = h("button", { onclick: () => turnTo(cursors.slice(0, -1)) }, "Previous");
-  const next = h("button", { onclick: () => list.answer()?.next && turnTo([...cursors, list.answer()?.next ?? ""]) }, "Next");
+  const position = h("p"), back = h("button", { type: "button", onclick: () => turnTo(starts.slice(0, -1)) }, "Previous");
+  const next = h("button", { type: "button", onclick: turnToNext }, "Next");
   const pager = h("footer.pager", { hidden: true }, position, back, next);
-  /** Cursors of the shown page and of those before it, apart from the first. @type {string[]} */
-  let cursors = [];
+  /** Starts of the shown page and of those before it, apart from the first. @type {{ after: string, skipped: number }[]} */
+  let starts = [];
   let selection = "";
+  // A page can have fewer entries than the limit, and still not be the last.
+  const skipped = () => starts.at(-1)?.skipped ?? 0;
 
-  /** @param {string[]} wanted */
+  /** @param {typeof starts} wanted */
   function turnTo(wanted) {
-    cursors = wanted;
-    return list.update();
+    starts = wanted;
+    fill(position);
+    list.update();
+  }
+  function turnToNext() {
+    const page = list.answer();
+    if (page?.next) turnTo([...starts, { after: page.next, skipped: skipped() + entries(page).length }]);
   }
   function question() {
     const base = path(), wanted = base + query(parameters());
     if (wanted !== selection) {
-      cursors = [];
+      starts = [];
       pager.toggleAttribute("hidden", true);
     }
     selection = wanted;
-    return base && base + query({ ...parameters(), limit, after: cursors.at(-1) });
+    return base && base + query({ ...parameters(), limit, after: starts.at(-1)?.after });
   }
   /** @param {T} page */
   function showPage(page) {
-    const first = cursors.length * limit, shown = entries(page).length;
+    const first = skipped(), shown = entries(page).length;
     // The last entries of this page are gone.
-    if (!shown && cursors.length && !page.next) setTimeout(turnTo, 0, cursors.slice(0, -1));
-    fill(position, shown > 0 && `${count(first + 1)}–${count(first + shown)}`, page.total !== undefined && ` of ${count(page.total)}`);
+    if (!shown && starts.length && !page.next) {
+      Promise.resolve(starts.slice(0, -1)).then(turnTo);
+      return null;
+    }
+    fill(position, shown > 0 && `${count(first + 1)}–${count(first + shown)}`, typeof page.total === "number" && ` of ${count(page.total)}`);
     // Unlike `disabled`, this keeps the focus.
-    back.setAttribute("aria-disabled", String(!cursors.length));
+    back.setAttribute("aria-disabled", String(!starts.length));
     next.setAttribute("aria-disabled", String(!page.next));
-    pager.toggleAttribute("hidden", !cursors.length && !page.next);
+    pager.toggleAttribute("hidden", !starts.length && !page.next);
     return show(page);
   }
   const list = view(signal, { ...source, question, show: showPage });

@@ -1,7 +1,7 @@
 // Shared page elements: headings, filters, lists of facts, dialogs and notices.
 
 import { $, h } from "./dom.js";
-import { printable, visibleName } from "./words.js";
+import { printable, sentence, visibleName } from "./words.js";
 
 export const icon = (name) => h("svg.icon." + name, { "aria-hidden": "true" }, h("use", { href: "#i-" + name }));
 export const bar = (part) =>
@@ -49,8 +49,11 @@ export function notify(text) {
 }
 
 /** Formats the parts of a text between backticks as code. */
-export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
+export const withCode = (text) => text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? h("code", part) : part));
 export const warning = (text) => h("p.warning", icon("warn"), withCode(text));
+/** Returns the icon and the text for an error. */
+export const failure = (error) => [icon("bad"), withCode(sentence(error.message))];
+export const skeleton = () => h("div.skeleton", { role: "progressbar", "aria-label": "Loading" });
 
 /** Shows information in a dialog until the user closes it. */
 export const showDialog = (title, ...content) => openDialog(title,

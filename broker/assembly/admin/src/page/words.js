@@ -22,6 +22,14 @@ export const moment = (at) => (new Date(at).toDateString() === new Date().toDate
 /** Returns whether a node of the cluster is up and reachable. */
 export const isRunning = ({ status }) => status !== "down" && status !== "unreachable";
 export const link = (page, ...rest) => "#" + [page, ...rest.map(encodeURIComponent)].join("/");
+/** Decodes a part of an address. A `%` that starts no valid escape stands for itself. */
+export function decoded(part) {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return part;
+  }
+}
 
 /** Characters that break a line or reorder the text around them. */
 const CONTROLS = /[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu;
