@@ -25,7 +25,7 @@ withPage(async (page) => {
   await logIn(page, link);
   // Other pages of the dashboard use the same token in this browser tab.
   await page.open(url + "#clients");
-  await page.shows("No client has connected yet");
+  await page.shows("No clients.");
 }).then(() => console.log("ok"), (error) => {
   console.error(error);
   process.exit(1);

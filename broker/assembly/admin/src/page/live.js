@@ -10,11 +10,9 @@
 // Hidden tabs close their stream, because browsers allow only six connections per host for all tabs together.
 
 import { get, stream } from "./api.js";
-import { caller } from "./caller.js";
+import { caller, may } from "./caller.js";
 import { RequestError } from "./words.js";
 
-/** Maximum number of samples in a chart, one per second. */
-const MAX_SAMPLES = 300;
 /** Time without data in milliseconds after which the connection counts as lost. Statistics arrive every second. */
 const SILENCE_TIMEOUT = 6000;
 /** Pause in milliseconds between the checks of a tenant's connection. */
@@ -28,21 +26,13 @@ export const live = {
   lastContact: 0, nextAttempt: 0,
   /** Response to `GET overview`, kept up to date by events. It stays null for the callers of a tenant. */
   overview: null,
-  /** Samples of each statistic, one per second, oldest first. A sample is null if there was nothing to measure. */
-  figures: { in: [], out: [], clients: [], p50_ms: [], p99_ms: [] },
 };
 
 let wake = () => {};
-/**
- * Reconnects immediately if the dashboard is not connected. If it is, the broker has rejected its token: disconnects
- * and shows the login.
- */
+/** Reconnects at once if the dashboard is not connected. If it is, the broker has rejected its token, and the login appears. */
 export const reconnect = () => wake();
 
-/**
- * Keeps the connection to the broker open. Calls `tell` with the name of what has changed ("state", "figures",
- * "overview" or "drop") and the new data. Never returns.
- */
+/** Keeps the connection to the broker open. Calls `tell` with "state", or with the name and data of an event. Never returns. */
 export async function run(tell) {
   const setState = (state, problem = "") => {
     Object.assign(live, { state, problem });
@@ -71,10 +61,7 @@ const visible = () => new Promise((resolve) => {
   document.addEventListener("visibilitychange", resolve, { once: true });
 });
 
-/**
- * Reads events from the broker until their stream ends or the browser tab is hidden. Throws if the broker is
- * unreachable or rejects the request.
- */
+/** Reads events until their stream ends or the browser tab is hidden. Throws if the broker is unreachable or rejects the request. */
 async function listen(tell, setState) {
   const stop = new AbortController(), { signal } = stop;
   const hide = () => document.hidden && stop.abort(HIDDEN);
@@ -88,21 +75,19 @@ async function listen(tell, setState) {
   try {
     resetTimeout();
     await identify(signal);
-    while (caller.tenant) {
+    while (!may("watch_events")) {
       resetTimeout();
       live.lastContact = Date.now();
       if (live.state !== "live") setState("live");
       await new Promise((resolve) => setTimeout(resolve, CHECK_PAUSE));
       await identify(signal);
     }
-    const { figures, ...overview } = await get("overview", signal);
-    Object.assign(live, { overview, lastContact: Date.now() });
-    for (const name of Object.keys(live.figures)) live.figures[name] = figures[name].slice(-MAX_SAMPLES);
+    live.overview = await get("overview", signal);
+    live.lastContact = Date.now();
     setState("live");
     for await (const [event, data] of stream("events", signal)) {
       resetTimeout();
       live.lastContact = Date.now();
-      if (event === "figures") add(data);
       if (event === "overview") live.overview = data;
       tell(event, data);
     }
@@ -123,14 +108,5 @@ async function identify(signal) {
     throw new RequestError("Your permissions have changed.", 403);
   }
   Object.assign(caller, me);
-  if (!["read", "operate", "admin"].includes(me.role)) {
-    throw new RequestError(`The dashboard needs the role read. You have the role ${me.role}.`, 403);
-  }
-}
-
-function add(figures) {
-  for (const [name, values] of Object.entries(live.figures)) {
-    values.push(figures[name] ?? null);
-    if (values.length > MAX_SAMPLES) values.shift();
-  }
+  if (!may("list_tenants")) throw new RequestError(`The dashboard needs the role read. You have the role ${me.role}.`, 403);
 }

@@ -1,17 +1,17 @@
-// Entry point of the dashboard: page routing, keyboard shortcuts and connection errors.
+// Entry point of the dashboard: the list of pages, routing, keyboard shortcuts and connection errors.
 //
-// Each page is a function in its own file. It receives a signal that is aborted when the page is left, requests data
-// from the API, and returns its `body`. It may also return functions that handle changes: `select` (the rest of the
-// address changed), `figures` (new statistics, every second), `overview` and `drop` (events from the broker), and
-// `state` (the connection state changed).
+// Each page is a function in its own file. It receives a signal that is aborted when the page is left, and returns its
+// `body`, whose data comes from `loading.js` and whose changes go through `actions.js`. It may also return functions that
+// handle changes: `select` (the rest of the address changed), `state` (the connection state changed), and events from the
+// broker, such as `overview`.
 
 import { $, fill, h } from "./dom.js";
 import { takeToken } from "./api.js";
-import { caller, mayOpen } from "./caller.js";
+import { caller, may } from "./caller.js";
 import { reconnect, live, run } from "./live.js";
-import { blank, icon, notify } from "./parts.js";
+import { blank, icon, notify, skeleton } from "./parts.js";
 import { account, finishSignIn, handleRejectedToken, linkSecret, signInForm } from "./sign-in.js";
-import { RequestError, clock } from "./words.js";
+import { RequestError, clock, decoded, sentence } from "./words.js";
 import { alarms } from "./alarms.js";
 import { audit } from "./audit.js";
 import { bans } from "./bans.js";
@@ -28,92 +28,119 @@ import { rules } from "./rules.js";
 import { settings } from "./settings.js";
 import { streams } from "./streams.js";
 import { tenantOverview, tenants } from "./tenants.js";
+import { tokens } from "./tokens.js";
 import { topics } from "./topics.js";
 import { users } from "./users.js";
 
-const pages = {
-  overview: (signal) => (caller.tenant ? tenantOverview(signal) : overview(signal)),
-  clients, topics, messages, queues, streams, rules, presence,
-  cluster, refused, alarms, explain, bridges, users, bans, tenants, audit, settings,
-};
-/** Delay in milliseconds before a loading indicator appears. */
-const LOADING_DELAY = 300;
+/** All pages, in the order of the navigation. A caller gets those for which it may use all operations in `needs`. */
+const PAGES = [
+  { name: "overview", create: (signal) => (may("get_overview") ? overview : tenantOverview)(signal), needs: [] },
+  { name: "clients", create: clients, needs: ["list_clients"] },
+  { name: "topics", create: topics, needs: ["get_topic_tree", "list_topics"] },
+  { name: "messages", create: messages, needs: ["watch_topics"] },
+  { name: "queues", create: queues, needs: ["list_queues"] },
+  { name: "streams", create: streams, needs: ["list_streams"] },
+  { name: "rules", create: rules, needs: ["get_settings"] },
+  { name: "presence", create: presence, needs: ["list_presence"] },
+  { name: "refused", create: refused, needs: ["list_drops"], startsGroup: true },
+  { name: "alarms", create: alarms, needs: ["list_alarms"] },
+  { name: "explain", create: explain, needs: ["explain"] },
+  { name: "cluster", create: cluster, needs: ["list_nodes"], startsGroup: true },
+  { name: "bridges", create: bridges, needs: ["list_bridges", "list_plugins"], label: "Bridges, plugins" },
+  { name: "users", create: users, needs: ["list_users", "list_rules"] },
+  { name: "tokens", create: tokens, needs: ["list_tokens"] },
+  { name: "bans", create: bans, needs: ["list_bans"] },
+  { name: "tenants", create: tenants, needs: ["list_tenants", "get_settings"] },
+  { name: "audit", create: audit, needs: ["list_audit_entries"] },
+  { name: "settings", create: settings, needs: ["get_config", "get_settings"] },
+];
+/** Number of links that a narrow screen shows before the button "More". */
+const FIRST_LINKS = 4;
 
-let view = {}, left = new AbortController();
+let current = {}, left = new AbortController();
 
+const ownPages = () => PAGES.filter(({ needs }) => needs.every(may));
+const title = (name) => name[0].toUpperCase() + name.slice(1);
+const symbol = (name) => h("svg", h("use", { href: "#i-" + name }));
+
+/** Shows the page that the address names, or else the first one. */
 async function route() {
-  const [wanted, ...rest] = location.hash.slice(1).split("?")[0].split("/").map(decodeURIComponent);
-  const name = pages[wanted] && mayOpen(wanted) ? wanted : "overview";
-  if (view.name !== name && !await open(name)) return;
-  view.select?.(...rest);
-}
-
-/**
- * Opens a page. Returns whether it is shown, which is false if the user left it in the meantime or if it failed to
- * load.
- */
-async function open(name) {
-  const first = !view.name;
-  left.abort();
-  left = new AbortController();
+  const address = () => location.hash.slice(1).split("?")[0].split("/").map(decoded);
+  const { name, create } = ownPages().find((page) => page.name === address()[0]) ?? PAGES[0];
+  if (current.name === name) return tell("select", ...address().slice(1));
+  const isFirst = !current.name;
+  replacePage(skeleton());
   const { signal } = left;
-  view = { name };
-  markCurrent(name);
-  const late = setTimeout(() => show([h("div.skeleton", { role: "status", "aria-label": "Loading" },
-    [1, 2, 3, 4, 5].map(() => h("i")))]), LOADING_DELAY);
+  current = { name };
+  document.title = title(name) + " · Dunlin";
+  showNavigation();
   try {
-    const made = await pages[name](signal);
-    if (signal.aborted) return false;
-    view = { name, ...made };
-    show(view.body);
-    if (!first) $("main").focus({ preventScroll: true });
-    return true;
+    // Without a pause before `select`, the views start with the right question.
+    let made = create(signal);
+    if (made instanceof Promise) made = await made;
+    if (signal.aborted) return;
+    current = { name, ...made };
+    $("main").replaceChildren(...made.body.filter(Boolean));
+    if (!isFirst) $("main").focus({ preventScroll: true });
+    tell("select", ...address().slice(1));
   } catch (error) {
-    if (signal.aborted) return false;
-    if (!(error instanceof RequestError)) console.error(error);
-    view = {};
-    show([blank("Cannot load this page", error.message, h("button", { onclick: route }, "Retry"))]);
-    return false;
-  } finally {
-    clearTimeout(late);
+    if (!signal.aborted) showFailure(error);
   }
 }
 
-function show(body) {
-  $("main").replaceChildren(...body.filter(Boolean));
+/** Calls a function of the open page, if it has one with this name. */
+function tell(name, ...values) {
+  try {
+    current[name]?.(...values);
+  } catch (error) {
+    showFailure(error);
+  }
+}
+
+function endPage() {
+  left.abort();
+  left = new AbortController();
+  current = {};
+}
+
+function replacePage(content) {
+  endPage();
+  $("main").replaceChildren(content);
   scrollTo(0, 0);
 }
 
-function markCurrent(name) {
-  document.title = name[0].toUpperCase() + name.slice(1) + " · Dunlin";
-  for (const a of document.querySelectorAll("nav a:not(.brand)")) {
-    a.setAttribute("aria-current", a.hash === "#" + name ? "page" : "false");
-  }
-  $("nav button").setAttribute("aria-expanded", "false");
+function showFailure(error) {
+  if (error.status === 401) return reconnect();
+  if (!(error instanceof RequestError)) console.error(error);
+  replacePage(blank("Cannot show this page", sentence(error.message), h("button", { onclick: route }, "Retry")));
 }
 
-// The functions below handle events from the broker and connection errors.
+function showNavigation() {
+  const links = ownPages().map(({ name, label = title(name), startsGroup }) =>
+    h(startsGroup ? "a.group" : "a", { href: "#" + name, "aria-current": name === current.name ? "page" : "false" }, symbol(name), label));
+  const onclick = ({ currentTarget: more }) => more.setAttribute("aria-expanded", more.ariaExpanded !== "true");
+  fill($("nav"), $(".brand"), links.toSpliced(FIRST_LINKS, 0, h("button", { "aria-expanded": "false", onclick }, symbol("more"), "More")));
+}
 
+/** Handles events from the broker, and changes of the connection. A page opens as soon as the dashboard has connected. */
 function handleEvent(what, data) {
-  if (what !== "state") return view[what]?.(data);
-  const { state } = live;
+  if (what !== "state") return tell(what, data);
+  const { state, problem } = live;
+  function showProblem(heading) {
+    endPage();
+    // This repeats with each attempt, and keeps the focus.
+    fill($("main"), blank(heading, sentence(problem), h("button", { onclick: reconnect }, "Retry now")));
+  }
   document.body.dataset.link = state;
   status();
-  if (caller.role) showCaller();
+  if (caller.role) fill($("#account"), account());
+  if (state === "live") document.body.dataset.role = caller.role;
   if (state === "login") login();
-  else if (state === "forbidden") showUnavailable("No access", live.problem);
-  else if (state === "starting") showUnavailable("Broker is starting", live.problem.charAt(0).toUpperCase() + live.problem.slice(1) + ".");
-  else if (state === "lost" && !live.lastContact) showUnavailable("Broker unreachable", live.problem);
-  else if (state === "live" && !view.name) route();
-  else view.state?.();
-}
-
-function showCaller() {
-  $("#account").hidden = false;
-  fill($("#account"), account());
-  if (live.state !== "live") return;
-  document.body.dataset.role = caller.role;
-  for (const a of document.querySelectorAll("nav a")) a.hidden = !mayOpen(a.hash.slice(1));
+  else if (state === "forbidden") showProblem("No access");
+  else if (state === "starting") showProblem("Broker is starting");
+  else if (state === "lost" && !live.lastContact) showProblem("Broker unreachable");
+  else if (state === "live" && !current.name) route();
+  else tell("state");
 }
 
 function status() {
@@ -126,22 +153,10 @@ function status() {
   fill($("#link"), words[state]?.());
 }
 
-/**
- * Shows a message in place of the page while the broker is unavailable. The page opens as soon as the dashboard has
- * connected to the broker.
- */
-function showUnavailable(title, text) {
-  left.abort();
-  view = {};
-  fill($("main"), blank(title, text, h("button", { onclick: reconnect }, "Retry now")));
-}
-
 function login() {
-  left.abort();
-  view = {};
-  if (caller.role) return handleRejectedToken();
-  show([signInForm(reconnect)]);
-  $("input[name=token]").focus();
+  replacePage(caller.role ? skeleton() : signInForm(reconnect));
+  if (caller.role) handleRejectedToken();
+  else $("input[name=token]").focus();
 }
 
 // Shortcuts: `/` focuses the search, `j` and `k` move between rows, and Escape leaves a field or closes the panel.
@@ -170,8 +185,6 @@ $(".skip").onclick = (event) => {
   event.preventDefault();
   $("main").focus();
 };
-$("nav button").onclick = ({ currentTarget: more }) =>
-  more.setAttribute("aria-expanded", more.getAttribute("aria-expanded") !== "true");
 addEventListener("hashchange", () => {
   if (takeToken() || linkSecret()) location.reload();
   else if (live.lastContact && ["live", "lost"].includes(live.state)) route();

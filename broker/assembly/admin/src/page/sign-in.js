@@ -4,9 +4,9 @@
 // A document serves only one caller. When the caller leaves or changes, the dashboard reloads, which discards all data,
 // dialogs and connections.
 
-import { getPublic, keepToken, password, post, postPublic, stopReading } from "./api.js";
+import { callOperation, getPublic, keepToken, password, postPublic, stopReading } from "./api.js";
 import { caller } from "./caller.js";
-import { h } from "./dom.js";
+import { $, fill, h } from "./dom.js";
 import { blank, withCode } from "./parts.js";
 import { joinNames, RequestError } from "./words.js";
 
@@ -31,7 +31,7 @@ export function signInForm(connect) {
   if (wasTokenEntered) note = "Wrong token. In a cluster, each node creates its own token, unless all have the same `admin.token`.";
   else if (password()) note ||= rejectionNote();
   forgetTokens();
-  const alert = h("p.error", { role: "alert", hidden: !note }, withCode(note));
+  const alert = h("p.error", { role: "alert" }, withCode(note));
   const field = h("input", { type: "password", name: "token", "aria-label": "Token", placeholder: "Token", required: true,
     autocomplete: "current-password" });
   // Password managers expect a user name, so the form contains a hidden one.
@@ -48,15 +48,16 @@ export function signInForm(connect) {
   }
   async function useProvider() {
     providerButton.disabled = true;
+    fill(providerButton, "Waiting for the identity provider …");
     try {
       const { url, secret } = await postPublic("sign-in/start", { redirect_url: redirectUrl() });
       sessionStorage.setItem(PENDING, JSON.stringify({ secret, page: location.hash }));
       location.assign(url);
     } catch (error) {
-      alert.replaceChildren(...withCode(failureNote(error)));
-      alert.hidden = false;
+      fill(alert, withCode(failureNote(error)));
     }
     providerButton.disabled = false;
+    fill(providerButton, "Use single sign-on");
   }
   getPublic("sign-in").then(({ enabled }) => {
     providerButton.hidden = !enabled;
@@ -84,6 +85,7 @@ export async function finishSignIn() {
     note = `The identity provider refused the sign-in: ${description ? `${description} (${error})` : error}`;
     return;
   }
+  fill($("main"), blank("Signing in", "Waiting for the identity provider …"));
   try {
     const result = await postPublic("sign-in/finish", { redirect_url: redirectUrl(), secret: pending.secret, code, state, iss });
     keepToken(result.token);
@@ -138,7 +140,7 @@ async function signOut() {
  */
 async function endSignIn() {
   try {
-    const { url, missing } = await post("sign-out", { redirect_url: redirectUrl(), id_token: take(ID_TOKEN) || undefined });
+    const { url, missing } = await callOperation("sign_out", {}, { redirect_url: redirectUrl(), id_token: take(ID_TOKEN) || undefined });
     return { url, text: "Signed out." + (missing.length ? ` Not yet in effect on ${joinNames(missing)}.` : "") };
   } catch (error) {
     if (!(error instanceof RequestError)) throw error;
