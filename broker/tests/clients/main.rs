@@ -7,6 +7,7 @@ mod bench;
 mod broker;
 mod browser;
 mod dashboard;
+mod dashboard_tour;
 mod dunlin_tools;
 mod feeds;
 mod from_dynamic_security;

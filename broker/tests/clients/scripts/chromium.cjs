@@ -1,6 +1,7 @@
 // Controls headless Chromium through the DevTools protocol: opens pages, types text and takes screenshots.
 "use strict";
 const { spawn } = require("node:child_process");
+const { EventEmitter } = require("node:events");
 const fs = require("node:fs");
 const os = require("node:os");
 const path = require("node:path");
@@ -12,7 +13,7 @@ const readline = require("node:readline");
 const WAIT_TIMEOUT_MS = 20_000, TOTAL_TIMEOUT_MS = 280_000;
 const FLAGS = ["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--hide-scrollbars",
   "--disable-dev-shm-usage", "--disable-background-networking", "--disable-component-update", "--disable-sync",
-  "--remote-debugging-port=0", ...(process.getuid() === 0 ? ["--no-sandbox"] : [])];
+  "--disable-ipc-flooding-protection", "--remote-debugging-port=0", ...(process.getuid() === 0 ? ["--no-sandbox"] : [])];
 /** Directory for screenshots. No test checks them, and they take a third of the time, so they are only taken on request. */
 const SCREENSHOTS = process.env.DUNLIN_SCREENSHOTS;
 /** Token with which each page is signed in from the start. */
@@ -81,11 +82,13 @@ async function openPage(url) {
   return page;
 }
 
-class Page {
+/** A browser tab. It emits the events of the DevTools protocol under their names. */
+class Page extends EventEmitter {
   /** Errors, policy violations and console output of the page. */
   output = [];
 
   record(method, params) {
+    this.emit(method, params);
     if (method === "Log.entryAdded") this.output.push(`${params.entry.source}: ${params.entry.text} ${params.entry.url ?? ""}`);
     if (method === "Runtime.exceptionThrown") this.output.push(params.exceptionDetails.exception?.description ?? params.exceptionDetails.text);
     if (method === "Runtime.consoleAPICalled") this.output.push(params.args.map((one) => one.description ?? one.value).join(" "));
@@ -95,9 +98,9 @@ class Page {
     return this.send("Page.navigate", { url });
   }
 
-  /** Sets the colour scheme (`dark`) and the window size (`phone`). */
-  async look({ dark = false, phone = false }) {
-    await this.send("Emulation.setDeviceMetricsOverride", { ...windowSize(phone), deviceScaleFactor: 1, mobile: phone });
+  /** Sets the colour scheme (`dark`) and the window size (`phone`, `width`, `height`). */
+  async look({ dark = false, phone = false, ...size }) {
+    await this.send("Emulation.setDeviceMetricsOverride", { ...windowSize(phone), ...size, deviceScaleFactor: 1, mobile: phone });
     await this.send("Emulation.setEmulatedMedia", { features: [
       { name: "prefers-color-scheme", value: dark ? "dark" : "light" }, { name: "prefers-reduced-motion", value: "reduce" }] });
   }
@@ -133,6 +136,11 @@ class Page {
       windowsVirtualKeyCode: KEYS[key] ?? key.toUpperCase().charCodeAt(0) };
     await this.send("Input.dispatchKeyEvent", { type: "keyDown", ...event });
     await this.send("Input.dispatchKeyEvent", { type: "keyUp", ...event });
+  }
+
+  /** Clicks at a place in the window. A `clickCount` of 2 is the second click of a double click. */
+  async mouseClick({ x, y }, clickCount) {
+    for (const type of ["mousePressed", "mouseReleased"]) await this.send("Input.dispatchMouseEvent", { type, x, y, button: "left", clickCount });
   }
 
   type(text) {

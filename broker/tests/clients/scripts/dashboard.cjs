@@ -1,5 +1,4 @@
-// Uses the dashboard of a cluster under load: by keyboard, then page by page in light, dark and phone layouts. Fails if
-// the browser's console shows anything.
+// Uses the dashboard of a cluster under load: by keyboard, then page by page. Fails if the browser's console shows anything.
 //
 // Arguments: token, URL of the dashboard, and MQTT URLs of the nodes.
 "use strict";
@@ -119,16 +118,10 @@ async function useKeyboard(page) {
   await page.shows("grüße");
 }
 
-async function visitAllPages(page, url) {
-  for (const [layout, how] of Object.entries({ light: {}, dark: { dark: true }, phone: { phone: true } })) {
-    await page.look(how);
-    for (const [name, [address, text]] of Object.entries(PAGES)) {
-      await page.open(`${url}#${address}`);
-      await page.shows(text);
-      const over = await page.call(() => document.documentElement.scrollWidth - innerWidth);
-      if (over > 0) throw new Error(`${name} is ${over} px wider than a ${layout} window`);
-      await page.screenshot(`${name}-${layout}`);
-    }
+async function visitPages(page, url) {
+  for (const [address, text] of Object.values(PAGES)) {
+    await page.open(`${url}#${address}`);
+    await page.shows(text);
   }
 }
 
@@ -153,7 +146,7 @@ async function main() {
     await page.look({});
     await page.open(url);
     await useKeyboard(page);
-    await visitAllPages(page, url);
+    await visitPages(page, url);
     // Ignore the 401 response to the wrong token, which browsers always log.
     const messages = page.output.filter((text) => !/^network: .* 401 /.test(text));
     if (messages.length) throw new Error("unexpected console output:\n" + messages.join("\n"));

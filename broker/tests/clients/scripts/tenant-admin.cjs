@@ -20,6 +20,7 @@ const PAGES = {
   presence: ["", /pump\s+Online/],
   refused: ["", /intruder\s+user ada@acme/],
   users: ["/rules", /bob@acme\s+Read and write\s+hall\/#/],
+  tokens: ["", "Add token"],
   bans: ["", "$tenant/acme/stolen"],
   audit: ["", /grace\s+Change\s+POST bans/],
 };
@@ -59,9 +60,9 @@ async function makeChanges(page) {
   ]) {
     await page.open(`${url}#${address}`);
     await page.click("button:enabled", button);
-    await submit(page, "dialog[open] form", values);
+    await page.until("the dialog", () => document.querySelector("dialog[open] .fields"));
+    await submit(page, "dialog[open] .fields", values);
     await page.shows(result);
-    // The next dialog uses the version of the list on the page.
     await page.until("the new entry", (text) => document.querySelector("main").textContent.includes(text), Object.values(values)[0]);
   }
   await page.open(url + "#messages");
@@ -90,7 +91,6 @@ async function visitAllPages(page) {
   await page.shows('1 topic matches "+/owner"');
   await page.open(url + "#settings");
   await page.shows("Tenant acme");
-  await page.capture("tenant-overview");
 }
 
 withPage(async (page) => {
