@@ -15,7 +15,9 @@ const OPEN_TO_TENANTS: &str = "
     admin   POST   access/users/check         users
     admin   POST   access/users/delete        users
     admin   POST   access/users/export
+    admin   POST   access/users/hash          users
     admin   POST   access/users/import        users
+    admin   POST   access/users/read          users
     read    GET    acl                        users
     admin   POST   acl                        users
     admin   DELETE acl/{rule}                 users
@@ -35,6 +37,7 @@ const OPEN_TO_TENANTS: &str = "
     read    GET    drops
     metrics GET    me                         publish users clients
     read    GET    openapi.json               publish users clients
+    read    GET    presence
     operate POST   publish                    publish
     read    GET    queues
     admin   DELETE queues/{name}
@@ -55,6 +58,7 @@ const OPEN_TO_TENANTS: &str = "
     admin   PATCH  streams/{name}
     admin   PUT    streams/{name}
     read    GET    streams/{name}/messages
+    read    GET    streams/{name}/values
     read    GET    subscriptions
     read    GET    tenants
     admin   GET    tokens

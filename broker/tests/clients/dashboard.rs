@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::process::Command;
 
+use dunlin_testkit::http::{HttpServer, ServerAction, response};
 use dunlin_testkit::tls::Identity;
 use dunlin_testkit::{Daemon, Program, Wait, installed, script};
 use tempfile::TempDir;
@@ -30,6 +31,13 @@ fn the_dashboard_of_a_new_broker_shows_first_steps() {
     let mut command = signed_in_chromium("first-day.cjs", &broker);
     command.arg(&url);
     let output = Program::start(&mut command).succeed();
+    assert_eq!(output, ["ok"]);
+}
+
+#[test]
+fn the_dashboard_shows_only_current_explanations() {
+    let (broker, url) = Broker::with_dashboard(temp_dir(), "tenants = [{ name = 'acme' }]\n");
+    let output = Program::start(signed_in_chromium("explain.cjs", &broker).arg(url)).succeed();
     assert_eq!(output, ["ok"]);
 }
 
@@ -63,7 +71,7 @@ fn the_dashboard_finds_topics_and_shows_payloads_as_published() {
 
 #[test]
 fn the_dashboard_sorts_clients_and_shortens_long_ids() {
-    let (broker, url) = Broker::with_dashboard(temp_dir(), "");
+    let (broker, url) = Broker::with_dashboard(temp_dir(), "presence.properties = ['fw']\n");
     let mut command = signed_in_chromium("clients.cjs", &broker);
     command.args([&url, &format!("mqtt://{}", broker.address())]);
     let output = Program::start(&mut command).succeed();
@@ -114,6 +122,19 @@ fn the_dashboard_manages_queues_and_dead_letters() {
 }
 
 #[test]
+fn the_dashboard_manages_the_dead_letters_of_a_webhook() {
+    let server = HttpServer::start(|_| ServerAction::Send(response("400 Bad Request", "", "")));
+    let settings = format!(
+        "webhooks = [{{ name = 'app', url = 'http://{}', topics = ['up/#'], partitions = 2 }}]\n",
+        server.address
+    );
+    let (broker, url) = Broker::with_dashboard(temp_dir(), &settings);
+    let mut command = signed_in_chromium("webhook.cjs", &broker);
+    command.args([&url, &format!("mqtt://{}", broker.address())]);
+    assert_eq!(Program::start(&mut command).succeed(), ["ok"]);
+}
+
+#[test]
 fn the_dashboard_shows_and_exports_the_history_of_a_stream() {
     let (broker, url) = Broker::with_dashboard(temp_dir(), "");
     let mut command = signed_in_chromium("streams.cjs", &broker);
@@ -126,7 +147,8 @@ fn the_dashboard_shows_and_exports_the_history_of_a_stream() {
 fn the_dashboard_bans_and_unbans() {
     let directory = temp_dir();
     passwd(&directory.path().join("users"), "ada", "secret");
-    let settings = tokens_for_roles() + "access.password_file = \"users\"\n";
+    let access = "access.password_file = 'users'\ntenants = [{ name = 'acme' }]\n";
+    let settings = tokens_for_roles() + access;
     let (broker, url) = Broker::with_dashboard(directory, &settings);
     let mut command = chromium("bans.cjs");
     let mqtt = format!("mqtt://{}", broker.address());

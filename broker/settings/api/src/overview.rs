@@ -182,6 +182,7 @@ impl Problem {
             ["refused", ..] => "View refusals",
             ["cluster"] => "View cluster",
             ["bridges"] => "View bridges and plugins",
+            ["bridges", _, _] => "View dead letters",
             ["queues", _] => "View queue",
             ["queues"] => "View queues",
             ["streams", _] => "View stream",

@@ -19,6 +19,8 @@ const SCOPES: [(&str, &[Contract]); 3] = [
             access::RULES.contract,
             access::CREATE_RULE.contract,
             access::DELETE_RULE.contract,
+            user_transfer::READ_FILE.contract,
+            user_transfer::HASH.contract,
             user_transfer::CHECK.contract,
             user_transfer::IMPORT.contract,
             user_transfer::DELETE.contract,

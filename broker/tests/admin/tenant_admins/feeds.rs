@@ -44,6 +44,7 @@ fn a_tenant_manages_only_queues_with_its_name_and_topics() {
             "POST queues/*/dead-letters/retry",
             "POST queues/*/dead-letters/delete",
             "GET streams/*/messages",
+            "GET streams/*/values",
         ] {
             ACME.expect(
                 &broker,
@@ -114,6 +115,7 @@ fn a_stream_that_is_handed_to_a_tenant_shows_only_its_messages() {
         "GET streams/acme.log/messages?filter=$tenant/%23",
         &Value::Null,
     );
+    assert_eq!(ACME.get(&broker, "streams/acme.log/values")["messages"], 1);
     expect_only(&ACME.get(&broker, "streams?topic=t"), "acme.log");
 }
 

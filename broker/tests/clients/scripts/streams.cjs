@@ -49,14 +49,14 @@ async function view(page, sensor) {
   await sensor.publishAsync("sensors/temperature", "23.5", { qos: 1 });
   await page.shows(new RegExp(`${TEMPERATURES + 1} messages from[^]*Stored values\\s+[\\d:]+\\s+23\\.5\\s+sensor`));
   await page.click(".stored label", "Live");
-  await page.shows(/Older messages are in the stream history[^]*Recent values/);
+  await page.shows("Recent values");
   await page.click(".stored label", "All");
   await charts(page, TEMPERATURES + 1);
 }
 
 async function download(page) {
   await page.open(url + "#topics/" + encodeURIComponent("sensors/vibration"));
-  await page.shows(/One message per \d+\sm?s from the stream history\. The export has all messages/);
+  await page.shows("1,200 messages from the stream history. The chart has the lowest, highest and last value");
   const messages = (await page.download("Export", "history.jsonl")).trimEnd().split("\n").map((line) => JSON.parse(line));
   assert.deepEqual(messages.map(({ topic, payload }) => [topic, payload]),
     Array.from({ length: VIBRATIONS }, (_, i) => ["sensors/vibration", String(i)]));

@@ -69,7 +69,7 @@ async function makeChanges(page) {
   await page.shows("connected to ws:");
   await submit(page, "form.add", { filter: "#" });
   await page.shows("$tenant/acme/hall/owner");
-  await submit(page, "form.publisher", { topic: "hall/door", payload: "ajar", qos: "1", type: "text/plain", expiry: "1h" });
+  await submit(page, "form.publisher", { topic: "hall/door", payload: "ajar", qos: "1", type: "text/plain", expiry: "1", unit: "3600" });
   await page.shows(/\$tenant\/acme\/hall\/door\s+ajar/);
 }
 

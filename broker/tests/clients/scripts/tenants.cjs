@@ -27,9 +27,6 @@ async function findDevice(page) {
   meter.stream.destroy();
 
   await page.open(url + "#presence");
-  await page.shows("Without tenant");
-  await page.tabTo("Tenant");
-  await page.press("z");
   await page.shows(/meter\/1\s+Offline\s+Connection lost/);
   await page.capture("presence");
   await page.click("a", "meter/1");

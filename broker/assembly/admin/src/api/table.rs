@@ -57,7 +57,7 @@ fn overview_and_nodes() -> Vec<Route> {
 }
 
 fn clients() -> Vec<Route> {
-    use crate::clients::{bulk, details, list, merge, purge, selection, subscriptions};
+    use crate::clients::{bulk, details, list, merge, presence, purge, selection, subscriptions};
     vec![
         merged(api::clients::LIST, list::list, merge::merge_pages)
             .checked_by(selection::check_for_list),
@@ -85,6 +85,7 @@ fn clients() -> Vec<Route> {
             subscriptions::list,
             subscriptions::merge,
         ),
+        merged(api::clients::PRESENCE, presence::list, presence::merge),
     ]
 }
 
@@ -131,6 +132,7 @@ fn queues_and_streams() -> Vec<Route> {
         json(api::feeds::RETRY, dead_letters::retry).limits(dead_letters::BODY_LIMITS),
         json(api::feeds::DISCARD, dead_letters::delete).limits(dead_letters::BODY_LIMITS),
         plain(api::feeds::MESSAGES, messages::messages),
+        plain(api::topics::STORED_VALUES, messages::values::values),
     ]
 }
 
@@ -148,7 +150,7 @@ fn diagnosis() -> Vec<Route> {
 }
 
 fn access() -> Vec<Route> {
-    use crate::access::{deletion, export, rules, status, transfer, users};
+    use crate::access::{deletion, export, file, passwords, rules, status, transfer, users};
     use crate::clients::bans;
     vec![
         merged(api::bans::LIST, bans::list, bans::merge_bans),
@@ -165,6 +167,8 @@ fn access() -> Vec<Route> {
         plain(api::access::DELETE_USER, deletion::delete_one),
         json(api::user_transfer::IMPORT, transfer::import).limits(transfer::BODY_LIMITS),
         json(api::user_transfer::CHECK, transfer::check).limits(transfer::BODY_LIMITS),
+        json(api::user_transfer::READ_FILE, file::read).limits(file::BODY_LIMITS),
+        json(api::user_transfer::HASH, passwords::hash_many),
         plain(api::user_transfer::EXPORT, export::export),
         json(api::user_transfer::DELETE, deletion::delete_many).limits(transfer::BODY_LIMITS),
         plain(api::access::RULES, rules::page),
@@ -187,7 +191,11 @@ fn components() -> Vec<Route> {
         merged(api::tenants::LIST, tenants::list, tenants::merge),
         plain(api::tenants::DELETE, delete::delete),
         merged(api::bridges::LIST, bridges::list, bridges::merge),
-        first_success(api::bridges::RECONNECT, bridges::reconnect),
+        merged(
+            api::bridges::RECONNECT,
+            bridges::reconnect,
+            bridges::merge_restarts,
+        ),
         first_success(api::bridges::SKIP, bridges::skip_blocking_message),
         plain(api::bridges::DEAD_LETTERS, dead_letters::list),
         json(api::bridges::RETRY, dead_letters::retry).limits(dead_letters::BODY_LIMITS),
@@ -198,7 +206,11 @@ fn components() -> Vec<Route> {
             shadows::list,
             shadows::merge,
         ),
-        first_success(api::operations::RELOAD_PLUGIN, plugins::reload),
+        merged(
+            api::operations::RELOAD_PLUGIN,
+            plugins::reload,
+            bridges::merge_restarts,
+        ),
     ]
 }
 

@@ -30,7 +30,7 @@ use crate::access::change::wait_for_other_nodes;
 use crate::call::Call;
 use crate::context::Admin;
 use crate::http::reply::{self, Answer};
-use crate::peers::replies::{NodeReplies, NodeReply};
+use crate::peers::replies::NodeReplies;
 use crate::peers::request::NodeRequest;
 use crate::tenant_scope::{self, OwnUsers};
 
@@ -120,14 +120,13 @@ fn describe(who: &BanTarget, ban: &Ban, clock: ClockReading) -> dunlin_api::bans
 
 /// Merges the ban lists of all nodes. If several nodes have a ban with the same target, it is listed once.
 pub fn merge_bans(answers: NodeReplies) -> Answer<Bans> {
-    let parts = answers.replies.iter().filter_map(NodeReply::parse::<Bans>);
-    let mut bans: Vec<_> = parts.flat_map(|part| part.bans).collect();
+    let (parts, missing) = answers.parts_or_missing::<Bans>();
+    let mut bans: Vec<_> = parts.into_iter().flat_map(|part| part.bans).collect();
     // The entry of a node on which a ban doesn't work takes precedence.
     bans.sort_by_key(|ban| ban.warning.is_none());
     let mut targets = HashSet::new();
     bans.retain(|ban| targets.insert((ban.kind.clone(), ban.value.clone())));
     sort(&mut bans);
-    let missing = answers.missing;
     Ok(Bans {
         bans,
         missing,

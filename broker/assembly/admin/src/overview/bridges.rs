@@ -90,7 +90,7 @@ pub fn find(bridge: &BridgeState) -> Vec<Problem> {
             name,
             title,
             text,
-            &["bridges"],
+            &["bridges", name, "dead-letters"],
         ));
     }
     problems

@@ -102,6 +102,6 @@ fn dead_letters_problem(name: &str) -> Problem {
         name,
         title,
         text,
-        &["bridges"],
+        &["bridges", name, "dead-letters"],
     )
 }

@@ -6,6 +6,7 @@ import { withDeadLetters } from "./dead-letters.js";
 import { h } from "./dom.js";
 import { view } from "./loading.js";
 import { facts, heading, icon } from "./parts.js";
+import { failedResults } from "./rules.js";
 import { shadowSection } from "./shadows.js";
 import { bytes, count, joinNames, link, queueForecast, since, some } from "./words.js";
 
@@ -103,7 +104,8 @@ function plugin({ copies, rates }, systems) {
     const system = systems.find((other) => other.name === name && other.node.split(", ").includes(one.node));
     const faults = Object.entries(one.faults).filter(([, times]) => times > 0).map(([fault, times]) => `${fault} ${count(times)}`);
     const [shape, state] = one.class === "connector" ? (system ? condition(system) : ["away", "Standby"])
-      : one.breaker === "open" ? ["bad", "Some or all calls paused after repeated failures"] : [faults.length ? "warn" : "on", "Working"];
+      : one.breaker === "open" ? ["bad", "Some or all calls paused after repeated failures"]
+        : failedResults(one) ?? [faults.length ? "warn" : "on", "Working"];
     const note = (isMixed ? `, version ${one.version} (${one.sha256.slice(0, 8)})` : "") + (faults.length ? `. Failed calls: ${faults.join(", ")}.` : "");
     return { node: one.node, shape, state, note };
   });

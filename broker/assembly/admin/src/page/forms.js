@@ -2,7 +2,7 @@
 // Fields of forms.
 
 import { h } from "./dom.js";
-import { printableLines } from "./words.js";
+import { RequestError, printableLines } from "./words.js";
 
 /** Shows an error of the broker with its line breaks. @param {string} text */
 export const errorLines = (text) => h("pre.failure", new Text(printableLines(text)));
@@ -17,3 +17,11 @@ export const textArea = (name, value, attributes) => /** @type {HTMLTextAreaElem
 /** @param {string} name @param {Record<string, string>} options Labels by value. @param {string} [selected] */
 export const select = (name, options, selected) => /** @type {HTMLSelectElement} */ (h("select", { name },
   Object.entries(options).map(([value, label]) => h("option", { value, selected: value === selected }, label))));
+
+/** Returns the content of a chosen file in Base64. @param {Blob} file @returns {Promise<string>} */
+export const readBase64 = (file) => new Promise((resolve, reject) => {
+  const reader = new globalThis.FileReader();
+  reader.onload = () => resolve(String(reader.result).split(",")[1] ?? "");
+  reader.onerror = () => reject(new RequestError("The file has changed or cannot be read. Choose it again.", 400));
+  reader.readAsDataURL(file);
+});

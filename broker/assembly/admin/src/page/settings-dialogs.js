@@ -3,7 +3,7 @@
 
 import { action, run } from "./actions.js";
 import { fill, h } from "./dom.js";
-import { errorLines, field, select, textArea } from "./forms.js";
+import { errorLines, field, readBase64, select, textArea } from "./forms.js";
 import { notesOn, reloadViews } from "./loading.js";
 import { icon, warning, withCode } from "./parts.js";
 import { RequestError } from "./words.js";
@@ -144,11 +144,3 @@ function uploadField(toml) {
   input.onchange = () => input.files?.[0] && upload(input.files[0]).catch((error) => fill(state, icon("bad"), error.message));
   return [field("Upload a plugin or certificate, and insert its path at the cursor", input), state];
 }
-
-/** @param {File} file */
-const readBase64 = (file) => new Promise((resolve, reject) => {
-  const reader = new globalThis.FileReader();
-  reader.onload = () => resolve(String(reader.result).split(",")[1] ?? "");
-  reader.onerror = () => reject(reader.error);
-  reader.readAsDataURL(file);
-});

@@ -128,7 +128,7 @@ impl Review {
                 if let Some(loss) = transition.loss(stored) {
                     self.effects.push(format!("Messages may be lost: {loss}."));
                 }
-                if let Some(warning) = transition.new.key_warning() {
+                for warning in transition.new.warnings() {
                     self.warnings.push(format!("{id}: {warning}"));
                 }
                 self.transitions.push(transition);
