@@ -80,7 +80,7 @@ fn the_history_of_a_node_survives_its_failure_and_restart() {
     let members = json!(members.map(|(name, status)| json!({ "name": name, "status": status })));
     wait_for(&nodes[0], "overview", |it| it["members"] == members);
     wait_for(&nodes[0], "clients?node=dunlin-2", |it| {
-        it["error"] == "node dunlin-2 does not respond: not connected to node dunlin-2"
+        it["error"] == "node dunlin-2 does not respond: not connected"
     });
     let admin = nodes[0].admin().to_string();
     let status = Command::new(binary())

@@ -328,16 +328,10 @@ impl Cluster {
     /// Sends a request to another node.
     ///
     /// # Errors
-    /// There is no link to the node. The error has its name.
+    /// There is no link to the node.
     pub async fn call(&self, member: &Member, request: &Request) -> io::Result<Call> {
         let node = self.0.as_ref().ok_or(io::ErrorKind::NotConnected)?;
-        // Links only know IDs.
-        let with_name = |error: io::Error| {
-            let id = member.id.to_string();
-            io::Error::new(error.kind(), error.to_string().replace(&id, &member.name))
-        };
-        let call = node.call(member.id, request).await.map_err(with_name)?;
-        Ok(call.boxed())
+        Ok(node.call(member.id, request).await?.boxed())
     }
 
     /// Describes this node and the other nodes of the cluster. Returns `None` if the broker belongs to no cluster.
