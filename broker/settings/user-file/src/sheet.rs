@@ -99,7 +99,7 @@ impl Sheet {
     /// Like [`parse`](Self::parse), but for a file that the broker has received, and that is imported in one change.
     ///
     /// # Errors
-    /// The file is no table of users, or has too many rows, columns or attributes.
+    /// The file is no table of users, has too many rows, columns or attributes, or has an oversized row.
     pub fn parse_request(text: &str) -> Result<Sheet> {
         Sheet::parse_for(Purpose::Import, Limits::Request, text, None)
     }
@@ -149,6 +149,7 @@ impl Sheet {
             Purpose::Names => Header::of_list(text),
         };
         let (mut header, separator) = list.map_or_else(|| Header::find(text), Ok)?;
+        limits.check_row(&header.record)?;
         let line = header.record.line;
         if has_too_many_rows(text, separator, line, limits.rows()) {
             return Err(limits.too_many_rows());
@@ -208,6 +209,7 @@ impl Sheet {
             if record.line < header_line || !record.cells.iter().any(Cell::is_filled) {
                 continue;
             }
+            limits.check_row(&record)?;
             if !sheet.check_cells(&record)
                 || record.line == header_line
                 || sheet.header.is_duplicate_header_row(&record)

@@ -57,6 +57,7 @@ pub fn parse(text: &str, limits: Limits) -> Result<Table<'_>> {
                 "entry {number} is not a user; write one array such as [{{\"user_id\": \"ada\", \"password\": \"...\"}}]"
             );
         }
+        limits.check_size("entry", number, user.len())?;
         if user.len() > MAX_USER_BYTES {
             let limit = MAX_USER_BYTES >> 20;
             bail!(

@@ -4,12 +4,15 @@ use dunlin_catalog::edit::{MAX_USERS, MAX_USERS_PER_IMPORT};
 use dunlin_catalog::profiles::MAX_ATTRIBUTE_NAME_BYTES;
 
 use super::header::ProfileColumns;
+use crate::csv::Record;
 use crate::error::{Error, Result, bail, format_err};
 
 /// Maximum number of columns `attribute.NAME` in a request. Each cell is compared with all of them.
 const MAX_ATTRIBUTE_COLUMNS: usize = 64;
 /// Maximum number of attributes in all rows of a request. Even an empty cell takes memory, because it removes one.
 const MAX_ATTRIBUTE_CELLS: usize = 8 * MAX_USERS_PER_IMPORT;
+/// Maximum size of a row or JSON object in a request. Parsed JSON can take a hundred times the size of its text.
+const MAX_ROW_BYTES: usize = 16 << 10;
 
 const USE_THE_COMMAND: &str = "split the file, or use `dunlin users import`";
 
@@ -37,6 +40,24 @@ impl Limits {
                 format_err!("has more than {MAX_USERS_PER_IMPORT} rows; {USE_THE_COMMAND}")
             }
         }
+    }
+
+    /// Checks the size of a row. A cell with an unbalanced quote doesn't count, because it has its own error.
+    pub fn check_row(self, record: &Record) -> Result<()> {
+        let cells = record.cells.iter().filter(|cell| !cell.is_malformed);
+        let bytes = cells.map(|cell| cell.text.len()).sum();
+        self.check_size("line", record.line, bytes)
+    }
+
+    /// Checks the size of a line or entry, as `noun` says.
+    pub fn check_size(self, noun: &str, number: usize, bytes: usize) -> Result<()> {
+        if self == Limits::Request && bytes > MAX_ROW_BYTES {
+            let limit = MAX_ROW_BYTES >> 10;
+            bail!(
+                "{noun} {number} is larger than {limit} KiB; delete what the import ignores, or use `dunlin users import`"
+            );
+        }
+        Ok(())
     }
 
     /// Checks the columns `attribute.NAME`, whose names each row copies.

@@ -127,7 +127,13 @@ fn the_file_of_a_request_has_lower_limits() {
     assert!(Sheet::parse_request(&format!("name\n\n{full}")).is_ok());
     let headings = |count: usize| String::from_iter((0..count).map(|n| format!(",attribute.a{n}")));
     let empty_cells = format!("a{}\n", ",".repeat(64));
+    let long = "x".repeat(16 << 10);
+    let open_quote = Sheet::parse_request(&format!("name\n\"a\n{long}")).expect("a table");
+    assert_eq!(open_quote.errors.messages().len(), 1);
     for (text, part) in [
+        (format!("name,{long}"), "line 1 is larger than 16 KiB"),
+        (format!("name,attributes\na,{long}"), "line 2 is larger"),
+        (format!("{{\"name\": \"{long}\"}}"), "entry 1 is larger"),
         (format!("name\n{full}b"), "more than 25000 rows"),
         (
             "{}".repeat(MAX_USERS_PER_IMPORT + 1),
