@@ -2,8 +2,9 @@
 
 use dunlin_api::feeds::StreamMessage;
 use dunlin_api::topics::{ChartPoint, StoredValues};
+use dunlin_os::blocking::in_background;
 use dunlin_session::{Message, Provenance};
-use tokio::task::yield_now;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::reduction::Reduction;
@@ -20,6 +21,9 @@ const MAX_BATCH: usize = 1000;
 /// Maximum length of [`StoredValues::latest`].
 const MAX_LATEST: usize = 100;
 
+/// Allows only one batch to be parsed at a time, so that all charts together take at most one core.
+static PARSING: Semaphore = Semaphore::const_new(1);
+
 pub async fn values(call: &Call) -> Answer<StoredValues> {
     let id = feed_id_from_path(call)?;
     let mut reader = open(call, &id).await?;
@@ -33,11 +37,6 @@ pub async fn values(call: &Call) -> Answer<StoredValues> {
         let batch = read_own(&call.caller, &mut reader, MAX_BATCH).await;
         let batch = batch.map_err(|error| failure(&id, error))?;
         found.messages += batch.len() as u64;
-        for (_, item) in &batch {
-            if let Some(point) = find_point(&item.message, &mut found) {
-                reduction.add(point);
-            }
-        }
         let newest = batch.iter().rev().take(MAX_LATEST);
         let newest = newest.map(|(partition, item)| StreamMessage {
             offset: item.number,
@@ -46,7 +45,18 @@ pub async fn values(call: &Call) -> Answer<StoredValues> {
         });
         let earlier = std::mem::take(&mut found.latest);
         found.latest = newest.chain(earlier).take(MAX_LATEST).collect();
-        yield_now().await;
+        // The thread keeps the permit, because it continues if the caller disconnects.
+        let permit = PARSING.acquire().await;
+        (found, reduction) = in_background(move || {
+            for (_, item) in &batch {
+                if let Some(point) = find_point(&item.message, &mut found) {
+                    reduction.add(point);
+                }
+            }
+            drop(permit);
+            (found, reduction)
+        })
+        .await;
     }
     let mut decoder = Decoder::new(&call.admin.router);
     for StreamMessage { message, .. } in &mut found.latest {
