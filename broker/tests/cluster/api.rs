@@ -194,7 +194,15 @@ fn a_failed_node_is_only_missing_where_its_failover_instance_cannot_answer() {
     expect_even_replicas(&nodes);
     nodes[2].crash();
     resume(&nodes[0], "patient").disconnect();
-    for path in ["clients", "subscriptions", "queues", "streams", "tenants"] {
+    for path in [
+        "clients",
+        "presence",
+        "subscriptions",
+        "queues",
+        "streams",
+        "tenants",
+        "explain?client=nobody&topic=a",
+    ] {
         Wait::seconds(30).until(path, || get(&nodes[0], path)["missing"] == json!([]));
     }
     let clients = get(&nodes[0], "clients");

@@ -10,7 +10,7 @@ pub const EXPLAIN: Operation<(), Explanation> = Operation::get(
     "Explain whether a message from or to a client would be delivered",
 )
 .parameters(PARAMETERS)
-.on_all_nodes();
+.on_all_stores();
 
 pub const RECIPIENTS: Operation<(), Recipients> = Operation::get("list_recipients", "recipients",
     "Clients, bridges, webhooks, queues and streams on one node that get a message, with the state of their queues",
@@ -33,7 +33,9 @@ const PARAMETERS: &[Parameter] = &[
         "Topic name as the client uses it; with the action receive also `$queue/NAME` or `$stream/NAME`, which a topic may follow",
     )
     .required(),
-    Parameter::flag("mounted", "Remove the client's mount point or tenant from the start of `topic`, as other answers of the API have it",
+    Parameter::flag(
+        "mounted",
+        "Remove the client's mount point or tenant from the start of `topic`, as other answers of the API have it",
     ),
     Parameter::new(
         "action",
