@@ -288,4 +288,11 @@ fn a_restarted_node_gets_changes_of_the_ban_list() {
         nodes[2].ask(&pump).1 != ReasonCode::Banned
     });
     assert_eq!(get(&nodes[0], "bans")["bans"], json!([]));
+
+    let pattern = r#"{"kind": "client", "value": "cp-*", "pattern": true}"#;
+    ask(&nodes[1], "POST", "/api/v1/bans?confirm=true", pattern);
+    nodes[2].crash();
+    let lift = |name: &str| nodes[1].http("DELETE", &format!("/api/v1/bans/client/{name}"), "");
+    assert_eq!(lift("pump").0, 502);
+    assert!(lift("cp-*").1.contains("pattern=true"));
 }

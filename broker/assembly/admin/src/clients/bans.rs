@@ -300,7 +300,7 @@ pub async fn lift(call: &Call) -> Answer<BanLifted> {
     let bans = call.admin.admissions.bans();
     if lifted
         .as_ref()
-        .is_err_and(|it| it.status() == StatusCode::NOT_FOUND)
+        .is_err_and(|it| [StatusCode::NOT_FOUND, StatusCode::BAD_GATEWAY].contains(&it.status()))
         && as_pattern.is_ok_and(|target| bans.active_ban_reason(|| target, now).is_some())
     {
         let what = "no such ban, but one of this pattern: lift it with pattern=true, or --pattern";
