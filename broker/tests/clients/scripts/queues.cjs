@@ -48,8 +48,7 @@ async function declare(page) {
   await page.enter("Maximum deliveries", "1");
   await page.press("Enter");
   await page.shows(/ack_timeout.*a duration/);
-  await isFocused(page, "dialog .main");
-  await page.capture("queue-add");
+  await isFocused(page, "dialog [name=max_deliveries]");
   await page.enter("Ack timeout", "10m");
   await page.press("Enter");
   await page.shows(/was declared[^]*The filter "urgent\/new " only matches/);
@@ -153,8 +152,7 @@ async function remove(page, publisher) {
   await page.enter("Maximum age", "1h");
   await page.press("Enter");
   await page.shows(/max_age: unlimited → 1h[^]*can delete stored messages/);
-  await isFocused(page, "dialog .main");
-  await page.capture("queue-confirm");
+  await isFocused(page, "dialog [name=max_age]");
   assert.equal((await api(page, "queues/jobs")).definition.max_age, "unlimited");
   await page.click("dialog .check");
   await page.click("dialog .main");

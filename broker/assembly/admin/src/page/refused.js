@@ -85,12 +85,6 @@ function offer(select, all, values, chosen) {
 /** @param {Entry} entry */
 const keyOf = ({ client_id: id, address, topic, reason, node }) => JSON.stringify([id, address, topic, reason, node]);
 
-/** Returns a topic as a client uses it: without the client's own tenant. @type {(id: string, topic: string) => string} */
-function ownTopic(id, topic) {
-  const tenant = /^\$tenant\/[\w-]+(?=\/)/.exec(id)?.[0];
-  return tenant && ["/", ":"].some((separator) => topic.startsWith(tenant + separator)) ? topic.slice(tenant.length + 1) : topic;
-}
-
 const PUBLISH_REASONS = ["Publish denied", "Publish filtered", "Publish refused"];
 const DROPPED_FOR_NODE = "Message for another node dropped";
 
@@ -106,5 +100,5 @@ function row({ at, client_id: id, user, address, topic, reason, text, count: tim
     h("td.topic", topic && h("code", { title: topic }, topicText(shortened(topic)))),
     h("td.number", count(times)),
     h("td.node", node),
-    h("td.action", canExplain && h("a", { href: link("explain", id, ownTopic(id, topic), action), "data-row": "" }, "Explain")));
+    h("td.action", canExplain && h("a", { href: link("explain", id, topic, action), "data-row": "" }, "Explain")));
 }
