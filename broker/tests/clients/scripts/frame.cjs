@@ -81,7 +81,6 @@ async function statesOfView() {
     question: () => question,
     fetch: () => requests[requests.push(Promise.withResolvers()) - 1].promise,
     show: ({ text }) => [h("button", "Sort"), h("p.nothing", text.toString())],
-    notFound: () => h("p.nothing", "Unknown."),
   });
   document.querySelector("main").append(one.node);
   const turn = () => new Promise((resolve) => setTimeout(resolve));
@@ -98,8 +97,6 @@ async function statesOfView() {
   await answer({ text: "None." });
   await answer(new RequestError("busy", 503));
   await answer({ text: "None.", missing: ["south"], warnings: ["One ` too many."] });
-  await answer(new RequestError("no", 404, { missing: ["south"] }));
-  await answer(new RequestError("no", 404));
   await answer(new RequestError("invalid", 400));
   await answer({ text: "First." });
 
@@ -144,8 +141,6 @@ async function checkSharedParts(page) {
     "complete: Sort None.",
     "old: Busy. This is the state of TIME. Sort None.",
     "partial: No response from south, so this is incomplete. One ` too many. Sort",
-    "partial: No response from south, so this is incomplete.",
-    "complete: Unknown.",
     "refused: Invalid.",
     "complete: Sort First.",
     "loading: ",

@@ -118,7 +118,7 @@ function confirm(offered, { effects = [], fields, isWide, verb = offered.label, 
 
 /** Reports a result. Its warnings and missing nodes stay on the screen until they are read. @param {Action} offered @param {any} result */
 async function report({ label, done }, result) {
-  const outcome = done(result), notes = notesOn(result ?? {}, "the result");
+  const outcome = done(result), notes = notesOn(result, "the result");
   if (typeof outcome === "string" && !notes.length) notify(outcome);
   else showDialog(label, typeof outcome === "string" ? h("p", outcome) : outcome, notes);
   await reloadViews();

@@ -85,7 +85,7 @@ function rowsOf({ id, at, node, kind, caller: name, role, tenant, address, reque
     h("pre", request, details && new Text("\n" + printableLines(details)))));
   return [h("tr", { "data-id": id }, h("td", h("time", { datetime: time }, moment(at))),
     h("td.who", shortened(name ?? "–"), tenant && !caller.tenant && h("small", " tenant " + tenant)),
-    h("td.kind", KINDS[kind] ?? kind),
+    h("td", KINDS[kind] ?? kind),
     h("td.request", h("code", shortened(request, REQUEST_LENGTH)),
       kind === "change" && details && h("small", " ", shortened(details.split("\n")[0], REQUEST_LENGTH))),
     h("td", status >= 400 && icon("bad"), status, times > 1 && h("small", ` × ${count(times)}`)),

@@ -7,7 +7,7 @@ import { banEffects, banFields, banTerms, matchCount } from "./ban-dialogs.js";
 import { h } from "./dom.js";
 import { select } from "./forms.js";
 import { searchField } from "./lists.js";
-import { live } from "./live.js";
+import { nodeNames } from "./live.js";
 import { choice, chosen, icon } from "./parts.js";
 import { RequestError, shortened, some } from "./words.js";
 
@@ -28,9 +28,8 @@ const LABELS_LENGTH = 80;
 export function clientFilter(changed) {
   const texts = Object.entries(HINTS).map(([name, hint]) => ({ name, ...searchField(hint, changed, name) }));
   const [search, ...conditions] = texts.map((text) => text.node), state = choice("State", "state", Object.keys(STATES), changed);
-  /** @type {{ name: string }[]} */
-  const nodes = /** @type {any} */ (live.overview)?.nodes ?? [];
-  const node = select("node", { "": "All nodes", ...Object.fromEntries(nodes.map(({ name }) => [name, name])) }, "");
+  const nodes = nodeNames();
+  const node = select("node", { "": "All nodes", ...Object.fromEntries(nodes.map((name) => [name, name])) }, "");
   const password = select("uses_old_password", { "": "Any password", true: "Old password", false: "No old password" });
   Object.assign(node, { ariaLabel: "Node", onchange: changed, hidden: nodes.length < 2 });
   Object.assign(password, { ariaLabel: "Password", onchange: changed });

@@ -7,7 +7,7 @@ import { caller, may } from "./caller.js";
 import { labelLists } from "./client-filter.js";
 import { h, throttled } from "./dom.js";
 import { view } from "./loading.js";
-import { bar, facts, icon, topicText } from "./parts.js";
+import { bar, facts, icon, panelHeader, topicText } from "./parts.js";
 import { fetchState, lastSeen } from "./presence.js";
 import { byteRate, messageRate } from "./rates.js";
 import { bytes, clock, count, link, queueForecast, shortened, since, some, span, splitTenant, visibleName } from "./words.js";
@@ -73,7 +73,7 @@ export function clientPanel(signal, id) {
       redraw();
     }
   }
-  return [h("header", h("h2", shortened(id)), h("a.close", { href: "#clients", "aria-label": "Close" }, "×")), details.node];
+  return [panelHeader(shortened(id), "clients"), details.node];
 }
 
 function actions(one) {

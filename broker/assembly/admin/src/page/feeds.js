@@ -8,7 +8,7 @@ import { fill, h } from "./dom.js";
 import { declareButton, deleteButton } from "./feed-dialogs.js";
 import { table } from "./lists.js";
 import { view } from "./loading.js";
-import { bar, commands, facts, heading, icon, topicText, warning, withCode } from "./parts.js";
+import { bar, commands, facts, heading, icon, panelHeader, topicText, warning, withCode } from "./parts.js";
 import { clientLink } from "./rates.js";
 import { bytes, count, link, sentence, shortened, since, some } from "./words.js";
 
@@ -72,7 +72,7 @@ export function feedPage(kind, signal) {
       : [h("p.nothing", `No ${page}.`), obstacle ? warning(sentence(obstacle)) : !caller.tenant && commands(kind.example)]);
     panel.hidden = !selected;
     if (feed) plot.draw();
-    fill(panel, selected && [h("header", h("h2", shortened(selected)), h("a.close", { href: link(page), "aria-label": "Close" }, "×")),
+    fill(panel, selected && [panelHeader(shortened(selected), page),
       feed ? details(kind, feed, plot.node) : h("p.nothing", `No ${kind.name} has this name.`)]);
     return split;
   }

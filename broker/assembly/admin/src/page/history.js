@@ -47,8 +47,7 @@ export function historyCharts(signal, onOutages) {
   const range = choice("Time range", "range", Object.keys(RANGES), () => {
     selected = chosen(range);
     past.update();
-  });
-  range.querySelector(`[value="${selected}"]`)?.setAttribute("checked", "");
+  }, selected);
 
   /** @param {History} response */
   function show(response) {

@@ -30,7 +30,5 @@ export function connection() {
       inbox.changed();
     },
   });
-  // The user may have entered another token after the client was created. The client uses it when it reconnects.
-  client.password = password();
   return client;
 }

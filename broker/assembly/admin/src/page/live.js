@@ -28,6 +28,9 @@ export const live = {
   overview: null,
 };
 
+/** Returns the names of the nodes that respond. @returns {string[]} */
+export const nodeNames = () => live.overview?.nodes.map(({ name }) => name) ?? [];
+
 let wake = () => {};
 /** Reconnects at once if the dashboard is not connected. If it is, the broker has rejected its token, and the login appears. */
 export const reconnect = () => wake();

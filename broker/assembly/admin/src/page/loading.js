@@ -16,7 +16,6 @@ import { RequestError, clock, joinNames } from "./words.js";
  * @property {number} [seconds] Time between updates. Without it, only `update` and actions ask again.
  * @property {boolean} [isCostly] Whether slow answers lengthen the time between updates, up to 10 seconds, to limit the load.
  * @property {(question: string, signal: AbortSignal) => Promise<T>} [fetch] Gets the answer, if that is not one GET request.
- * @property {(error: RequestError) => unknown} [notFound] Returns the content for the status 404.
  */
 
 /** Pause after a failure, for views without regular updates. */
@@ -41,7 +40,7 @@ const isTemporary = ({ status }) => status === 0 || status === 429 || status >= 
  * @param {AbortSignal} signal Ends the view.
  * @param {Source<T>} source
  */
-export function view(signal, { question, show, seconds, isCostly, fetch = get, notFound }) {
+export function view(signal, { question, show, seconds, isCostly, fetch = get }) {
   const notes = h("div.notes", { role: "status" }), content = h("div.answer"), node = h("div.view", notes, content);
   // With an ID, `fill` moves the view instead of copying it into another element.
   node.dataset.id = "view " + Math.random();
@@ -52,17 +51,15 @@ export function view(signal, { question, show, seconds, isCostly, fetch = get, n
   let focused = null;
 
   function draw() {
-    const { answer, at, error } = known, absence = error?.status === 404 && notFound?.(error);
-    /** A node that did not respond may have the object that was not found. @type {Answer} */
-    const limits = answer ?? (absence && error?.details || {});
-    const state = limits.missing?.length ? "partial" : absence || !known.question ? "complete"
+    const { answer, at, error } = known;
+    const state = answer?.missing?.length ? "partial" : !known.question ? "complete"
       : answer ? (error ? "old" : "complete") : error ? "refused" : "loading";
     Object.assign(node.dataset, { state, question: known.question });
     node.setAttribute("aria-busy", String(state === "loading"));
-    fill(notes, notesOn(limits), state === "loading" && skeleton(),
-      error && !absence && h("p.error", failure(error), answer && ` This is the state of ${clock(at)}.`));
+    fill(notes, notesOn(answer ?? {}), state === "loading" && skeleton(),
+      error && h("p.error", failure(error), answer && ` This is the state of ${clock(at)}.`));
     if (content.contains(document.activeElement)) focused = /** @type {HTMLElement} */ (document.activeElement);
-    fill(content, answer ? show(answer) : absence);
+    fill(content, answer && show(answer));
     if (state === "loading") return;
     if (focused && document.activeElement === document.body) successor(focused, content)?.focus({ preventScroll: true });
     focused = null;

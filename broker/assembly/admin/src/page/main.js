@@ -64,27 +64,22 @@ const title = (name) => name[0].toUpperCase() + name.slice(1);
 const symbol = (name) => h("svg", h("use", { href: "#i-" + name }));
 
 /** Shows the page that the address names, or else the first one. */
-async function route() {
+function route() {
   const address = () => location.hash.slice(1).split("?")[0].split("/").map(decoded);
   const { name, create } = ownPages().find((page) => page.name === address()[0]) ?? PAGES[0];
   if (current.name === name) return tell("select", ...address().slice(1));
   const isFirst = !current.name;
   replacePage(skeleton());
-  const { signal } = left;
   current = { name };
   document.title = title(name) + " · Dunlin";
   showNavigation();
   try {
-    // Without a pause before `select`, the views start with the right question.
-    let made = create(signal);
-    if (made instanceof Promise) made = await made;
-    if (signal.aborted) return;
-    current = { name, ...made };
-    $("main").replaceChildren(...made.body.filter(Boolean));
+    current = { name, ...create(left.signal) };
+    $("main").replaceChildren(...current.body.filter(Boolean));
     if (!isFirst) $("main").focus({ preventScroll: true });
     tell("select", ...address().slice(1));
   } catch (error) {
-    if (!signal.aborted) showFailure(error);
+    showFailure(error);
   }
 }
 
@@ -110,8 +105,7 @@ function replacePage(content) {
 }
 
 function showFailure(error) {
-  if (error.status === 401) return reconnect();
-  if (!(error instanceof RequestError)) console.error(error);
+  console.error(error);
   replacePage(blank("Cannot show this page", sentence(error.message), h("button", { onclick: route }, "Retry")));
 }
 

@@ -13,10 +13,12 @@ export const facts = (pairs) => h("dl.facts", pairs.filter(([, value]) => value 
   .map(([name, value]) => h("div", h("dt", name), h("dd", value))));
 export const heading = (title, text, ...tools) =>
   h("header.heading", h("div", h("h1", title), h("p", text)), tools.length > 0 && h("div.tools", tools));
+/** Creates the title of a panel, with the link that closes it. */
+export const panelHeader = (title, page) => h("header", h("h2", title), h("a.close", { href: "#" + page, "aria-label": "Close" }, "×"));
 /** Creates radio buttons for choosing one of a few options. */
-export const choice = (label, name, options, onchange) =>
-  h("fieldset.choice", { onchange, "aria-label": label }, options.map((value, i) =>
-    h("label", h("input", { type: "radio", name, value, checked: i === 0 }), h("span", value))));
+export const choice = (label, name, options, onchange, selected = options[0]) =>
+  h("fieldset.choice", { onchange, "aria-label": label }, options.map((value) =>
+    h("label", h("input", { type: "radio", name, value, checked: value === selected }), h("span", value))));
 export const chosen = (choice) => choice.querySelector(":checked").value;
 /** Creates a message that replaces the content of a page. */
 export const blank = (title, text, ...more) =>

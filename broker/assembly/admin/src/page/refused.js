@@ -6,7 +6,7 @@ import { get, query } from "./api.js";
 import { may } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { searchField, table } from "./lists.js";
-import { live } from "./live.js";
+import { nodeNames } from "./live.js";
 import { view } from "./loading.js";
 import { heading, topicText } from "./parts.js";
 import { clock, count, link, shortened, since, some } from "./words.js";
@@ -45,12 +45,10 @@ export function refused(signal) {
     return list.update();
   }
   function select(text = "", wantedReason = "") {
-    const given = new URLSearchParams(location.hash.split("?")[1]);
-    /** @type {{ name: string }[]} */
-    const nodes = /** @type {any} */ (live.overview)?.nodes ?? [];
+    const given = new URLSearchParams(location.hash.split("?")[1]), nodes = nodeNames();
     client.node.value = given.get("client") ?? text;
     offer(reason, "All reasons", [], given.get("reason") ?? wantedReason);
-    offer(node, "All nodes", nodes.map(({ name }) => name), given.get("node") ?? "");
+    offer(node, "All nodes", nodes, given.get("node") ?? "");
     node.toggleAttribute("hidden", nodes.length < 2 && !node.value);
     return list.update();
   }

@@ -5,7 +5,7 @@ import { callOperation, query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { errorLines } from "./forms.js";
 import { searchField, table } from "./lists.js";
-import { live } from "./live.js";
+import { nodeNames } from "./live.js";
 import { notesOn, view } from "./loading.js";
 import { managedViews } from "./managed.js";
 import { choice, chosen, heading, icon, withCode } from "./parts.js";
@@ -16,8 +16,8 @@ const TABS = { "": "In effect", managed: "Managed", history: "History" };
 
 export function settings(signal) {
   const draw = () => views.forEach((one) => one.draw()), search = searchField("Search keys, values, descriptions and authors", draw);
-  const tabs = h("div.access-tabs"), originFilter = choice("Show", "origin", ["All", "Changed"], draw), { nodes } = live.overview;
-  const node = h("select", { "aria-label": "Node", onchange: () => inEffect.update() }, nodes.map(({ name }) => h("option", { value: name }, name)));
+  const tabs = h("div.access-tabs"), originFilter = choice("Show", "origin", ["All", "Changed"], draw), nodes = nodeNames();
+  const node = h("select", { "aria-label": "Node", onchange: () => inEffect.update() }, nodes.map((name) => h("option", { value: name }, name)));
   let tab = "";
   const inEffect = view(signal, { seconds: 5, question: () => !tab && "config" + query({ node: nodes.length > 1 && node.value }), show });
   const views = [inEffect, ...managedViews(signal, () => tab, search)];
@@ -63,9 +63,9 @@ function pendingChanges({ file, error, settings }) {
   const waiting = settings.filter(({ next }) => next !== null && next !== undefined), name = file ?? "The configuration";
   // The keys of entries shift when an earlier entry is removed, so only the reload names them.
   const lists = new Set(waiting.filter(({ key }) => key.includes("[")).map(({ key }) => key.split("[")[0]));
-  if (error) return h("section.changes", h("div", h("h2", icon("bad"), name + " has an error; the previous settings stay in effect"), errorLines(error)));
-  return waiting.length > 0 && h("section.changes", h("div", h("h2", name + " has changed and can be reloaded"),
-    h("ul", waiting.filter(({ key }) => !key.includes("[")).map(change), [...lists].map((list) => h("li", h("code", list), "has changed entries")))));
+  if (error) return h("section.changes", h("h2", icon("bad"), name + " has an error; the previous settings stay in effect"), errorLines(error));
+  return waiting.length > 0 && h("section.changes", h("h2", name + " has changed and can be reloaded"),
+    h("ul", waiting.filter(({ key }) => !key.includes("[")).map(change), [...lists].map((list) => h("li", h("code", list), "has changed entries"))));
 }
 
 const change = ({ key, value, next, when }) => h("li", h("code", key), h("del", value), "→", h("ins", next), h("small", when));

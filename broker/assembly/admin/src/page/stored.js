@@ -43,8 +43,7 @@ export function storedHistory(topic, named, signal, wanted, changed) {
   const range = choice("Time range", "range", Object.keys(RANGES), () => {
     selected = chosen(range);
     return update();
-  });
-  range.querySelector(`[value="${selected}"]`)?.setAttribute("checked", "");
+  }, selected);
   const save = () => exportMessages(stream, topic, RANGES[selected]);
   const tools = h("div.tools.stored", { hidden: !stream }, range, h("button", { onclick: save, title: "Save as JSON Lines" }, "Export"));
   const streams = view(signal, {

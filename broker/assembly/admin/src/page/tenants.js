@@ -6,7 +6,7 @@ import { caller, may, ownPrefix } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { table } from "./lists.js";
 import { view } from "./loading.js";
-import { bar, facts, heading, icon } from "./parts.js";
+import { bar, facts, heading, icon, panelHeader } from "./parts.js";
 import { addObjects, obstacle } from "./settings-dialogs.js";
 import { bytes, count, link } from "./words.js";
 
@@ -72,8 +72,7 @@ function tenantView(signal, show) {
 
 /** @param {string} name @param {Tenant} [tenant] */
 const panel = (name, tenant) => h("aside.panel.feed", { "aria-label": "Selected tenant" },
-  h("header", h("h2", name), h("a.close", { href: link("tenants"), "aria-label": "Close" }, "×")),
-  tenant ? details(tenant) : h("p.nothing", "No tenant has this name."));
+  panelHeader(name, "tenants"), tenant ? details(tenant) : h("p.nothing", "No tenant has this name."));
 
 /** @param {number} [value] */
 const rate = (value) => (value === undefined ? "–" : count(value));

@@ -5,7 +5,7 @@ import { follow, get, query } from "./api.js";
 import { may } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { view } from "./loading.js";
-import { icon, topicText } from "./parts.js";
+import { icon, panelHeader, topicText } from "./parts.js";
 import { fromApi, outline, rawButton } from "./payload.js";
 import { deleteRetained, publisher } from "./publisher.js";
 import { storedHistory } from "./stored.js";
@@ -64,8 +64,7 @@ export function topicPanel(name, stream, signal) {
     streamed = [...batch.map((value) => ({ ...value, retain: value.retained })), ...streamed].slice(0, MAX_VALUES);
     current.draw();
   });
-  return [h("header", h("h2", topicText(withoutMiddle(name, 200))), h("a.close", { href: "#topics", "aria-label": "Close" }, "×")),
-    current.node, ...stored.nodes, recent, ...publisher(name)];
+  return [panelHeader(topicText(withoutMiddle(name, 200)), "topics"), current.node, ...stored.nodes, recent, ...publisher(name)];
 }
 
 /**

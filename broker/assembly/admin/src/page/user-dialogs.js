@@ -71,7 +71,7 @@ export const deleteUser = (name) => action({
     const queued = clients.reduce((sum, client) => sum + client.queued_messages, 0);
     return { effects: [`Disconnects ${some(page.connected, "client")}, without publishing wills.`,
       `Deletes ${some(page.total, "session")} with ${page.next ? "at least " : ""}${some(queued, "queued message")}, and `
-        + `${some(preview.deleted_rules.length, "managed rule")}.`, ...notesOn(page).flat()] };
+        + `${some(preview.deleted_rules.length, "managed rule")}.`, ...notesOn(page)] };
   },
 });
 
@@ -126,7 +126,7 @@ function passwordFields(label) {
   const input = textInput("password", { type: "password", autocomplete: "new-password" });
   const onchange = () => input.toggleAttribute("disabled");
   return {
-    nodes: [field(label, input), h("label.generate", h("input", { type: "checkbox", onchange }), "Generate a password")],
+    nodes: [field(label, input), h("label.check", h("input", { type: "checkbox", onchange }), "Generate a password")],
     body: () => (input.disabled ? { generate: true } : { password: input.value }),
   };
 }

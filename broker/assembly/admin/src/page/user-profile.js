@@ -110,7 +110,7 @@ export const endOldPassword = ({ name, old_password_ends_at: end }) => action({
   isPossible: Boolean(end), done: () => "The old password has ended.",
   async ask() {
     const clients = await get("clients" + query({ user: name, uses_old_password: true, limit: 1 }));
-    return { effects: [`Disconnects ${some(clients.connected, "client")} with the old password. Sessions are kept.`, ...notesOn(clients).flat()] };
+    return { effects: [`Disconnects ${some(clients.connected, "client")} with the old password. Sessions are kept.`, ...notesOn(clients)] };
   },
 });
 
