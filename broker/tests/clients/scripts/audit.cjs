@@ -40,7 +40,6 @@ async function filter(page) {
   await page.shows(/read\s+Refused\s+POST bans\s+403/);
   await page.click("button", "Details");
   await page.shows(/Address\s+127\.0\.0\.1[^]*role operate/);
-  await page.capture("audit");
   // Neither the sign-in form nor the lesser roles have added an entry.
   await page.open(url + "#audit?kind=refused");
   await showsRows(page, 1);

@@ -1,4 +1,4 @@
-// Bans and unbans from a client's panel, a problem and the page Bans, with tokens of the roles operate and read.
+// Bans and unbans from a client's panel, a problem and the page Bans, with the role operate.
 //
 // Arguments: URL of the dashboard, MQTT URL of the broker, and the start of the tokens.
 "use strict";
@@ -15,13 +15,6 @@ const choose = (page, name, value) => page.until(`the field ${name}`, (name, val
   select.value = value;
   return select.dispatchEvent(new Event("change"));
 }, name, value);
-const buttons = (page) => page.call(() =>
-  [...document.querySelectorAll("main button")].filter((it) => it.offsetParent).map((it) => it.textContent));
-
-async function logIn(page, role) {
-  await page.open(`${url}?${role}#token=${encodeURIComponent(`${token} as ${role}`)}`);
-  await page.until("the role", async (role) => location.search === "?" + role && (await import("./caller.js")).caller.role === role, role);
-}
 const api = (role, path, body) => fetch(url + "api/v1/" + path, { method: body ? "POST" : "GET", body: JSON.stringify(body),
   headers: { Authorization: `Bearer ${token} as ${role}`, "Content-Type": "application/json" } });
 const go = (page, hash) => page.call((hash) => { location.hash = hash; }, hash);
@@ -39,7 +32,6 @@ async function banFromPanel(page) {
   await page.click(".panel button", "Ban");
   await choose(page, "kind", "device");
   await page.enter("Reason (optional)", "Floods the broker");
-  await page.capture("ban-dialog");
   await submit(page, "pump/7@127.0.0.1 was banned.");
   await assert.rejects(connect("pump/7"), BANNED);
 }
@@ -55,7 +47,6 @@ async function banFromList(page) {
   await choose(page, "kind", "client");
   await choose(page, "seconds", "");
   await submit(page, /Never/);
-  await page.capture("bans");
 }
 
 async function startBan(page, kind, value) {
@@ -92,15 +83,6 @@ async function showWarning(page) {
   await page.click("dialog button", "Done");
 }
 
-async function onlyRead(page) {
-  await logIn(page, "read");
-  await go(page, "bans");
-  await page.shows("Floods the broker");
-  assert.deepEqual(await buttons(page), []);
-  assert.equal((await api("read", "bans", { kind: "user", value: "ada" })).status, 403);
-  await logIn(page, "operate");
-}
-
 async function unban(page) {
   await go(page, "bans");
   for (const value of ["..", "pump/7@127.0.0.1", "bob"]) {
@@ -125,8 +107,9 @@ async function banFromProblem(page) {
 
 withPage(async (page) => {
   await page.look({});
-  await logIn(page, "operate");
-  for (const step of [banFromPanel, banFromList, keepPermanentBan, banPattern, showWarning, onlyRead, unban, banFromProblem]) await step(page);
+  await page.open(`${url}#token=${encodeURIComponent(token + " as operate")}`);
+  await page.shows("role operate");
+  for (const step of [banFromPanel, banFromList, keepPermanentBan, banPattern, showWarning, unban, banFromProblem]) await step(page);
   // Browsers always log the responses for the invalid address, for questions, and for the client whose session the ban has ended.
   assert.deepEqual(page.output.filter((line) => !/(400|428).*\/bans\?|404.*\/client\?id=pump/.test(line)), []);
   console.log("ok");

@@ -132,7 +132,6 @@ async function actOnFirmware(page) {
   await page.open(url + "#clients/cp-1");
   await page.click(".panel a", "fw=1.2");
   await page.shows(/2 clients: 2 connected[^]*cp-2\s+fw=1\.2/);
-  await page.capture("clients-by-property");
   await ask(page, "Disconnect all matching", /property=fw=1\.2[^]*2 matching clients, 2 connected/);
   await confirm(page, "2 clients disconnected.");
   await page.shows("No matching clients.");

@@ -84,7 +84,6 @@ async function fail(page, publisher) {
   await diagnose(page, worker);
   await page.open(`${url}?admin#queues/jobs`);
   await page.shows(new RegExp(`${FAILURES} dead letters[^]*resizer\\s+0 in flight`));
-  await page.capture("queues");
   await worker.endAsync();
   await page.shows("None connected.");
 }
@@ -100,16 +99,13 @@ async function diagnose(page, worker) {
   await worker.subscribeAsync("$queue/jobs", { qos: 1 });
   await page.shows(/Moved to dead letters, jobs\/\d+\nqueue jobs, delivery 1 failed/);
   await page.shows(/Subscriptions\s+\$queue\/jobs/);
-  await page.capture("queue-trace");
   await page.click(".panel a", "Explain");
   await page.shows(/The message is delivered[^]*Permission to consume[^]*consumes the queue jobs/);
-  await page.capture("queue-explain");
 }
 
 async function repair(page) {
   await page.activate("Dead letters");
   await page.shows(/jobs\/1\s+image "<b>1<\/b>"\s+Raw\s+tenant: north\s+.*0x80.*\s+.*delivery 1 to resizer/);
-  await page.capture("dead-letters");
   await page.activate("Retry jobs/1");
   await page.shows("1 dead letter moved to the queue.");
   await page.shows("jobs/26");

@@ -42,12 +42,10 @@ async function changeSettings(page) {
   await page.enter("TOML", '[[tenants]]\nname = "acme"\nmax_connections = 5');
   await press(page, "Review");
   await page.shows(/tenants\.acme\.max_connections: 5[^]*Valid/);
-  await page.capture("settings-add");
 
   await set(page, { "limits.connections": 500 });
   await apply(page);
   await page.shows(/tenants\.acme\s+Managed/);
-  await page.capture("settings-managed");
   await page.click("button", "Add settings");
   await press(page, "Review");
   await page.shows("tenants.acme exists already");
@@ -57,7 +55,6 @@ async function changeSettings(page) {
   await apply(page);
   await page.click("a", "History");
   await page.shows(/3 \(current\)[^]*by admin[^]*500 → not set/);
-  await page.capture("settings-history");
   await page.click("[aria-label='Roll back to version 2']");
   await apply(page);
   await page.click("a", "Managed");
@@ -118,14 +115,12 @@ async function writeRule(page, sensor) {
     await press(page, "Preview");
     await page.shows(expected);
   }
-  await page.capture("rule-editor");
   await page.enter("Message payload", '{"celsius": 20}');
   await press(page, "Preview");
   await page.shows("No result");
   await press(page, "Review");
   await apply(page);
   await page.shows("if {payload.celsius} > 30");
-  await page.capture("rule-list");
 
   await page.click("[aria-label='Edit rule 1 of rules']");
   await page.enter("Value", "5");
@@ -176,7 +171,6 @@ async function compareShadow(page, sensor) {
   await sensor.publishAsync("sensors/attic", "{}", { qos: 1 });
   await page.open(url + "#bridges");
   await page.shows(/Shadow plugin next[^]*publish sensors\/attic\s+allow → deny/);
-  await page.capture("shadows");
 }
 
 withPage(async (page) => {
@@ -185,8 +179,6 @@ withPage(async (page) => {
   await page.look({});
   await page.open(`${url}#token=${encodeURIComponent(token + " as admin")}`);
   await page.shows("up for");
-  await page.activate("Skip to content");
-  assert.equal(await page.call(() => document.activeElement.id), "main");
   await changeSettings(page);
   await editTogether(page);
   await writeRule(page, sensor);

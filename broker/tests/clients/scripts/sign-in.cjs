@@ -97,7 +97,6 @@ async function workWithoutProvider(page) {
   await page.press("Enter");
   await page.shows(/Ada Lovelace\s+Change\s+POST publish[^]*Ada Lovelace\s+Sign-in/);
   await page.click("summary", "Signed in (1)");
-  await page.capture("signed-in");
   await page.click("button", "End sign-ins …");
   await page.shows("This ends 1 sign-in");
   await page.click("dialog button", "End sign-ins");

@@ -32,7 +32,6 @@ async function declare(page, sensor) {
   await Promise.all(Array.from({ length: VIBRATIONS }, (_, i) => sensor.publishAsync("sensors/vibration", String(i), { qos: 1 })));
   await sensor.subscribeAsync("$stream/history/sensors/door", { qos: 1 });
   await page.shows(/Messages\s+1,350[^]*Readers\s+sensor sensors\/door\s+up to date/);
-  await page.capture("streams");
 }
 
 async function view(page, sensor) {
@@ -40,7 +39,6 @@ async function view(page, sensor) {
   await page.press("Enter");
   await page.shows(`${TEMPERATURES} messages from the stream history.`);
   await charts(page, TEMPERATURES);
-  await page.capture("topic-history");
   await page.tabTo("Value. Arrow keys read values.");
   await page.press("ArrowLeft");
   assert.equal(await page.call(() => document.querySelector(".key b").textContent), temperature(TEMPERATURES - 2));

@@ -28,7 +28,6 @@ async function findDevice(page) {
 
   await page.open(url + "#presence");
   await page.shows(/meter\/1\s+Offline\s+Connection lost/);
-  await page.capture("presence");
   await page.click("a", "meter/1");
   await page.shows(/Last seen[^]*Connection lost/);
   await page.screenshot("last-seen");
@@ -48,15 +47,14 @@ async function addTenant(page) {
 withPage(async (page) => {
   const pump = await mqtt.connectAsync(broker, { clientId: "pump", username: "ada@acme" });
   await pump.publishAsync("hall/manual", "x".repeat(2000), { qos: 1, retain: true });
+  await page.look({});
   await page.open(url);
   await page.shows(/The tenant acme has reached a quota\s+View tenant\s+Details\s+(?!The tenant)\w/);
   await page.activate("Details");
   await page.shows("The tenant acme has reached max_stored_bytes");
-  await page.capture("problem");
   for (const [link, expected] of [["Show clients", "$tenant/acme/pump"], ["Show topics", "$tenant/acme/hall/manual"]]) {
     await page.call(() => { location.hash = "#tenants/acme"; });
     await page.shows(/acme\s+1 of 5[^]*Storage full\s+zenith\s+0[^]*Working/);
-    await page.capture("tenants");
     await page.activate(link);
     await page.shows(expected);
   }

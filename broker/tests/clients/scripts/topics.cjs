@@ -45,7 +45,6 @@ async function browse(page) {
   await page.shows(/2,404 topics[^]*camera\s+900 bytes, binary[^]*… 10,000 bytes/);
   await page.click(".branch", "factory");
   await page.shows(/hall0\s+1,200 topics\s+hall7\s+1,200 topics/);
-  await page.capture("topic-tree");
   await page.click(".branch", "hall7");
   await page.shows(/sensor0\s+running[^]*\b100 of 1,200 shown/);
   await page.click("button", "Show more");
@@ -68,13 +67,11 @@ async function browse(page) {
 async function inspect(page) {
   await page.open(url + "#topics/" + encodeURIComponent("home/temperature"));
   await page.shows(/Value[^]*Recent values\s+[\d:]+\s+2\d\.\d\d\s+thermometer/);
-  await page.capture("topic-values");
   await page.open(url + "#topics/" + encodeURIComponent(CONFIG));
   await page.shows(/Retained[^]*serial\s+9007199254740993\s+price\s+1\.10\s+big\s+1e400\s+b\s+2\s+b\s+3\s+motor\s+rpm\s+\[1, 2\]/);
   const indents = await page.call(() => ["motor", "rpm"].map((key) => [...document.querySelectorAll(".indented dt")]
     .find((term) => term.textContent === key).getBoundingClientRect().left));
   assert(indents[0] < indents[1], `nested JSON is not indented: ${indents}`);
-  await page.capture("topic-json");
   await page.click(".current button", "Raw");
   assert.equal(await page.until("the raw payload", () => document.querySelector("dialog pre").textContent), EXACT);
   await page.click("dialog button", "Done");
@@ -115,10 +112,8 @@ async function receive(page) {
   await page.press("Enter");
   await page.shows(/home\/camera\s+900 bytes, binary/);
   await page.click("button", "Pause");
-  await page.capture("message-payloads");
   await page.click("button[aria-label='Raw payload of home/camera']");
   await page.shows("0378  00 00 00 00 00 00 00 00\n0380  00 00 00 00\n");
-  await page.capture("raw-payload");
 }
 
 /** Submits a form with these values, or these states of its checkboxes. */

@@ -56,7 +56,6 @@ async function addUser(page) {
   await page.type("ada");
   await page.tabTo("Password");
   await page.type("secret");
-  await page.capture("users-add");
   // An unrelated change is no conflict.
   await colleague("POST", "users", { name: "nevada", generate: true });
   await page.press("Enter");
@@ -79,7 +78,6 @@ async function changeRules(page) {
   await page.enter("Topic filter", "home/#/lamp");
   await page.press("Enter");
   await page.shows("is not a topic filter");
-  await page.capture("rules-add");
   await set(page, "[name=topic]", "home/#");
   await press(page, "Add");
   await page.shows("Managed rule 1");
@@ -90,7 +88,6 @@ async function changeRules(page) {
   await page.click("a[aria-label='Rules of ada']");
   await page.shows(/Rules that apply to ada[^]*home\/#[^]*All clients/);
   await lacks(page, "desert");
-  await page.capture("rules");
 
   // The rule becomes the last one while the dialog is open, which has not warned of that.
   await open(page, "Delete rule 1");
@@ -109,7 +106,6 @@ async function editUser(page) {
   await page.enter("Value of attribute 1", "2");
   await set(page, "[aria-label='Value of attribute 2']", "");
   await set(page, "[name=expires]", "2099-06-15T12:00");
-  await page.capture("users-edit");
   await colleague("PATCH", "users/ada", { attributes: { fw: "3", site: "south" } });
   await press(page, "Save");
   await page.shows('Someone else has changed this user: fw is now "3".');
@@ -133,7 +129,6 @@ async function rotatePassword(page) {
   await set(page, "main select", "true");
   await lacks(page, "nevada");
   await page.shows(/Has not used the new password yet\s+Old password works until/);
-  await page.capture("users");
   await open(page, "End old password ada");
   await page.shows("Disconnects 1 client with the old password");
   await press(page, "End old password");
@@ -184,7 +179,6 @@ async function importUsers(page, file) {
   await page.shows("users.csv: line 7, column 1 (name): the user is also in line 5");
   await choose(text);
   await page.shows(/2 new, 0 changed, 0 unchanged, 1 skipped[^]*1 generated password/);
-  await page.capture("users-import");
   await colleague("POST", "users", { name: "unrelated", generate: true });
   await press(page, "Import");
   await page.shows("The users may exist now, so keep passwords.csv.");
@@ -205,14 +199,12 @@ async function manageTokens(page) {
   await set(page, "[name=role]", "publish");
   await set(page, "[name=topics]", "pumps/+/set \n\nvalves/#");
   await set(page, "[name=expires]", "2099-06-15T12:00");
-  await page.capture("tokens-add");
   await press(page, "Add");
   const token = await takeSecret(page);
   const publish = async (topic) => (await request("POST", "publish", { topic }, token)).status;
   assert.deepEqual([await publish("pumps/1/set"), await publish("lamps")], [200, 403]);
   await page.shows(/backend\s+publish\s+pumps\/\+\/set\s+valves\/#\s+Expires 15 Jun 2099/);
   assert.ok(!await page.call((token) => document.body.innerHTML.includes(token), token));
-  await page.capture("tokens");
   await open(page, "Revoke backend");
   await press(page, "Revoke");
   await page.shows("Token revoked.");

@@ -18,7 +18,6 @@ withPage(async (page) => {
   await page.shows("Retrying app");
   await page.click("a.button", "3 dead letters");
   await page.shows(/skipped by app[^]*By partition, oldest first in each[^]*the server answered 400[^]*partition \d/);
-  await page.capture("webhook-dead-letters");
   await page.activate("Delete up/flow");
   await page.click("dialog .main");
   await page.shows("1 dead letter deleted.");
