@@ -20,6 +20,11 @@ const PAGES = {
   refused: "Nothing has been refused or dropped",
   explain: "Check whether a message would be delivered",
   bridges: "No bridges, webhooks or connectors",
+  users: "No users.",
+  tokens: "Add token",
+  bans: "No bans.",
+  tenants: "No tenants yet.",
+  audit: "No entries yet.",
   settings: "admin.address",
 };
 

@@ -115,15 +115,18 @@ async function statesOfView() {
   return states;
 }
 
-/** Runs in the page. Returns the position in a list with short pages, and the text of a search while the user types. */
+/** Runs in the page. Returns the position in a list with short pages after a double click on Next, and the text of a search while the user types. */
 async function statesOfList() {
   const { pagedView, searchField } = await import("./lists.js");
   const ended = new AbortController(), turn = () => new Promise((resolve) => setTimeout(resolve));
-  const fetch = async (question) => ({ rows: [1, 2], total: 4, next: question.includes("after") ? null : "2" });
+  const fetch = async (question) => ({ rows: [1, 2], total: 6, next: question.includes("after") ? "4" : "2" });
   const { node } = pagedView(ended.signal, { path: () => "rows", limit: 50, entries: ({ rows }) => rows, show: () => "Rows", fetch });
+  document.querySelector("main").append(node);
   await turn();
-  node.querySelector("button:last-child").click();
-  await turn();
+  for (const detail of [1, 2]) {
+    node.querySelector("button:last-child").dispatchEvent(new globalThis.MouseEvent("click", { detail, bubbles: true }));
+    await turn();
+  }
   ended.abort();
 
   const { promise: searched, resolve } = Promise.withResolvers(), search = searchField("Name", resolve);
@@ -148,7 +151,7 @@ async function checkSharedParts(page) {
     "focus: Sort",
     "refused: Fault of the page.",
   ]);
-  assert.deepEqual(await page.call(statesOfList), ["3–4 of 4", "", "Pump", true]);
+  assert.deepEqual(await page.call(statesOfList), ["3–4 of 6", "", "Pump", true]);
 }
 
 async function showFailureOfPage(page) {

@@ -152,6 +152,17 @@ async function subscribe(page, sensor) {
   assert(height < 200 && width > 300, `the row is ${height} px tall, and its payload ${width} px wide`);
 }
 
+async function limitExpiry(page) {
+  const isTooLong = (days) => page.call((days) => {
+    const { expiry, unit } = document.querySelector("form.publisher").elements;
+    expiry.value = days;
+    unit.value = "86400";
+    unit.dispatchEvent(new Event("change"));
+    return expiry.validity.rangeOverflow;
+  }, days);
+  assert.deepEqual([await isTooLong(49_710), await isTooLong(99_999)], [false, true]);
+}
+
 async function declare(name, settings) {
   const headers = { Authorization: "Bearer " + process.env.ADMIN_TOKEN, "Content-Type": "application/json" };
   const response = await fetch(`${url}api/v1/streams/${name}`, { method: "PUT", headers, body: JSON.stringify(settings) });
@@ -190,7 +201,7 @@ async function main() {
   const stop = await publish(), sensor = await mqtt.connectAsync(broker, { clientId: "sensor" });
   await withPage(async (page) => {
     await page.look({});
-    for (const step of [browse, inspect, decodeSparkplug, receive, subscribe, chartStoredValues]) await step(page, sensor);
+    for (const step of [browse, inspect, decodeSparkplug, receive, subscribe, limitExpiry, chartStoredValues]) await step(page, sensor);
     assert.deepEqual(page.output, []);
   });
   await stop();
