@@ -176,7 +176,7 @@ fn the_queue_of_an_offline_client_has_its_unacknowledged_messages_and_does_not_d
     let daemon = Daemon::with("");
     let list = properties(&[
         Property::SessionExpiryInterval(300),
-        Property::ReceiveMaximum(2),
+        Property::ReceiveMaximum(std::num::NonZero::new(2).expect("not 0")),
     ]);
     let mut slow = daemon.client_with(&Connect {
         version: Version::Mqtt5,
