@@ -124,6 +124,14 @@ pub struct SettingsEdit {
 /// rules. Removed or replaced admin tokens don't return.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[schemars(extend("not" = {
+    "required": ["undo"],
+    "properties": { "undo": { "type": "integer" } },
+    "anyOf": [
+        { "required": ["to"], "properties": { "to": { "type": "integer" } } },
+        { "required": ["key"], "properties": { "key": { "type": "string" } } }
+    ]
+}))]
 pub struct SettingsRollback {
     /// Version to return to. The default is the one before the last change of `key`.
     #[serde(deserialize_with = "crate::integer::read")]
