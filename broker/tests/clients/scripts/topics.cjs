@@ -143,6 +143,8 @@ async function subscribe(page, sensor) {
   for (let i = 0; i < 200; i++) sensor.publish("notes/filler", "x");
   await sensor.publishAsync("notes/" + "long".repeat(200), '{"Levels":[5,7,9]}');
   await page.shows(/Only the latest 200 of [\d,]+ messages[^]*Levels\s+\[5, 7, 9\]/);
+  // The focus is still in the field for the topic filter, where a slash is text.
+  await page.press("Escape");
   await page.press("/");
   await page.type(" LEVELS ");
   await page.until("one message", () => document.querySelectorAll(".stream li a").length === 1);
