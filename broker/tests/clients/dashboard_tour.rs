@@ -58,7 +58,7 @@ fn start_cluster(provider: &Provider) -> [Daemon; 3] {
          admin.oidc.issuer = '{}'\nadmin.oidc.client_id = 'dunlin'\nadmin.oidc.client_secret = 'hidden'\n\
          admin.oidc.roles = [{{ value = 'ops', role = 'operate' }}]\n\
          [[plugins]]\nname = 'acl'\npath = 'builtin:acl-pattern'\nlimits.deadline = '5s'\n\
-         config.rules = [{{ topic = 'greeting-1' }}]\n\
+         config.rules = [{{ topic = 'greeting-1' }}, {{ topic = 'hook/#' }}]\n\
          [[plugins]]\nname = 'next'\npath = 'builtin:acl-pattern'\nlimits.deadline = '5s'\nshadows = 'acl'\n\
          config = {{ rules = [{{ topic = 'other' }}], otherwise = 'deny' }}\n{LISTENER}",
         provider.issuer
