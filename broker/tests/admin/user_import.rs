@@ -285,6 +285,15 @@ fn an_export_restores_the_same_users() {
     assert!(restored["expires_at"].is_null());
     // The file doesn't name this attribute.
     assert_eq!(restored["attributes"], json!({ "site": "south" }));
+
+    users(&third, "set +49 --expires 2020-01-01");
+    let others = r#"[{"name": "+49"}, {"name": "-x", "expires_at": "2099-01-01"}]"#;
+    third.write("others.json", others);
+    users(&third, "import others.json --replace");
+    assert_eq!(get(&third, "users/%2B49")["expired"], true);
+    users(&third, "import all.json --replace");
+    assert!(get(&third, "users/%2B49")["expires_at"].is_null());
+    assert_eq!(get(&third, "users/-x")["expires_at"], profile["expires_at"]);
 }
 
 #[test]

@@ -101,7 +101,8 @@ fn record(user: ScannedUser<'_>) -> UserRecord {
         name: user.name.into(),
         password_hash: Some(user.hash.into()),
         attributes: (!profile.attributes.is_empty()).then(|| attributes.collect()),
-        expires_at: profile.expires_at.map(importable).map(Some),
+        // Without a null, an import would keep an expiry that the user has got since.
+        expires_at: Some(profile.expires_at.map(importable)),
         created_at: profile.created_at.map(importable),
         changed_at: profile.changed_at.map(importable),
         ..UserRecord::default()

@@ -11,7 +11,7 @@ use crate::problems::{Column, Problems};
 
 const DATE_FORMATS: &str = "2030-01-01, 2030-01-01T12:00:00Z, or milliseconds since 1970";
 
-/// Attributes and dates of a row. A field is `None` if the file has no column for it.
+/// Attributes and dates of a row. A field that is `None` changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Profile {
     /// Attributes that the row names. One without a value is removed.
@@ -30,7 +30,10 @@ pub fn read(
 ) -> Option<Box<Profile>> {
     columns.iter().next()?;
     let attributes = attributes(columns, record, errors);
-    let expires_at = columns.expires_at.map(|column| {
+    let expiry_column = columns
+        .expires_at
+        .filter(|column| has_cell(record, *column));
+    let expires_at = expiry_column.map(|column| {
         let date = dates::parse(value(record, column)?);
         if date.is_none() {
             errors.add(
@@ -81,11 +84,7 @@ fn attributes(
     for (name, column) in &columns.single_attributes {
         if let Some(text) = value(record, *column) {
             all.insert(name.clone(), Some(unescape_formula(text).to_owned()));
-        } else if record
-            .cells
-            .get(column.index)
-            .is_some_and(|cell| !cell.is_absent)
-        {
+        } else if has_cell(record, *column) {
             all.entry(name.clone()).or_default();
         }
     }
@@ -97,6 +96,13 @@ fn attributes(
         errors.add(record.line, first, problem.to_string());
     }
     Some(change.attributes)
+}
+
+/// Returns whether a row has a cell in this column, even an empty one. A JSON object can lack the field, and a CSV row
+/// can end before it. Neither removes a value.
+fn has_cell(record: &Record, column: Column) -> bool {
+    let cell = record.cells.get(column.index);
+    cell.is_some_and(|cell| !cell.is_absent)
 }
 
 /// Returns the text of a cell, unless it is empty or a marker such as `NULL`.

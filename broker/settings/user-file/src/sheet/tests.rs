@@ -214,15 +214,15 @@ fn attributes_and_dates_come_from_columns_or_fields() {
             empty(&["fw"]),
         ),
         (
-            r#"[{"name": "a", "attributes": {"fw": "1.2", "site": "a,b"}, "expires_at": 1893456000000}, {"name": "b"}]"#,
+            r#"[{"name": "a", "attributes": {"fw": "1.2", "site": "a,b"}, "expires_at": 1893456000000}, {"name": "b", "expires_at": null}]"#,
             empty(&[]),
         ),
         (
-            r#"[{"name": "a", "attributes": {"fw": "1.2", "site": "a,b"}, "expires": 1893456000000}, {"name": "b", "attributes": {"fw": null}}]"#,
+            r#"[{"name": "a", "attributes": {"fw": "1.2", "site": "a,b"}, "expires": 1893456000000}, {"name": "b", "attributes": {"fw": null}, "expires": null}]"#,
             empty(&["fw"]),
         ),
         (
-            r#"[{"name": "a", "attribute.fw": "1.2", "attribute.site": "a,b", "expires": 1893456000000}, {"name": "b", "attribute.fw": null}]"#,
+            r#"[{"name": "a", "attribute.fw": "1.2", "attribute.site": "a,b", "expires": 1893456000000}, {"name": "b", "attribute.fw": null, "expires": ""}]"#,
             empty(&["fw"]),
         ),
     ] {
@@ -231,6 +231,24 @@ fn attributes_and_dates_come_from_columns_or_fields() {
         assert_eq!(sheet.notes, [""; 0], "{text}");
         let profiles = Vec::from_iter(sheet.rows.iter().map(|row| row.profile.as_deref()));
         assert_eq!(profiles, [Some(&full), Some(&empty)], "{text}");
+    }
+}
+
+#[test]
+fn a_field_that_only_other_rows_have_changes_nothing() {
+    let first = r#"{"name": "a", "password": "x", "is_superuser": true, "attributes": {"fw": "1"}, "attribute.site": "north",
+        "expires_at": "2030-01-01", "created_at": "2020-01-01", "changed_at": "2020-01-01"}"#;
+    for text in [
+        format!(r#"[{first}, {{"name": "b"}}]"#),
+        format!("{first}\n{{\"name\": \"b\"}}"),
+        "name,password,attribute.site,expires_at\na,x,north,2030-01-01\nb,".into(),
+    ] {
+        let sheet = Sheet::parse(&text, None).expect("a table");
+        assert_eq!(sheet.errors.messages(), [""; 0], "{text}");
+        let (users, _) = crate::to_records(sheet.rows.iter(), false).expect("random bytes");
+        assert_eq!(users[0].expires_at, Some(Some(1_893_456_000_000)), "{text}");
+        let expected = serde_json::json!({ "name": "b", "attributes": {} });
+        assert_eq!(serde_json::json!(users[1]), expected, "{text}");
     }
 }
 
