@@ -17,6 +17,7 @@ use dunlin_topic::tenant;
 
 pub use self::emqx::Algorithm;
 use self::header::{Header, declared_separator};
+use self::json::Table;
 use self::limits::Limits;
 use self::profile::Profile;
 pub use self::secret::Secret;
@@ -121,71 +122,42 @@ impl Sheet {
         // DOS programs end text files with Ctrl-Z (U+001A).
         let text = text.trim_end_matches('\u{1A}');
         let mut notes = Vec::new();
-        if json::is_json(text) {
-            let table = json::parse(text, limits)?;
-            let mut header = table.header;
-            match purpose {
-                Purpose::Import => {
-                    let ignored = ignored_columns(&header);
-                    notes.extend(ignored.map(|(_, name)| format!("ignoring the field {name:?}")));
-                }
-                Purpose::Names if json::has_next_page(text) => bail!(
-                    "is only a part of a list, because it has a `next`; write it with `dunlin users list --json` and \
-                     without --limit, or delete that field"
-                ),
-                Purpose::Names => header = header.only_names(),
-            }
-            return Sheet::read(
-                header,
-                table.records,
-                table.places,
-                notes,
-                algorithm,
-                limits,
-            );
-        }
-        let list = match purpose {
-            Purpose::Import => None,
-            Purpose::Names => Header::of_list(text),
+        let is_json = json::is_json(text);
+        let mut table = if is_json {
+            json::parse(text, limits)?
+        } else {
+            parse_csv(purpose, limits, text, &mut notes)?
         };
-        let (mut header, separator) = list.map_or_else(|| Header::find(text), Ok)?;
-        limits.check_row(&header.record)?;
-        let line = header.record.line;
-        if has_too_many_rows(text, separator, line, limits.rows()) {
-            return Err(limits.too_many_rows());
-        }
-        if line > 1 + usize::from(declared_separator(text).is_some()) {
-            notes.push(format!(
-                "ignoring the lines above the header in line {line}"
-            ));
-        }
         match purpose {
             Purpose::Import => {
-                let ignored = ignored_columns(&header);
-                notes.extend(
-                    ignored.map(|(number, name)| format!("ignoring column {number} ({name:?})")),
-                );
+                for (number, name) in ignored_columns(&table.header) {
+                    notes.push(if is_json {
+                        format!("ignoring the field {name:?}")
+                    } else {
+                        format!("ignoring column {number} ({name:?})")
+                    });
+                }
             }
-            Purpose::Names => header = header.only_names(),
+            Purpose::Names if is_json && json::has_next_page(text) => bail!(
+                "is only a part of a list, because it has a `next`; write it with `dunlin users list --json` and \
+                 without --limit, or delete that field"
+            ),
+            Purpose::Names => table.header = table.header.only_names(),
         }
-        Sheet::read(
-            header,
-            Records::new(text, separator).map(Ok),
-            Places::Cells,
-            notes,
-            algorithm,
-            limits,
-        )
+        Sheet::read(table, notes, algorithm, limits)
     }
 
     fn read(
-        header: Header,
-        records: impl Iterator<Item = Result<Record>>,
-        places: Places,
+        table: Table<'_>,
         notes: Vec<String>,
         algorithm: Option<Algorithm>,
         limits: Limits,
     ) -> Result<Sheet> {
+        let Table {
+            header,
+            records,
+            places,
+        } = table;
         limits.check_columns(&header.profile)?;
         if header.salt.is_none() && algorithm.is_some_and(Algorithm::expects_salt) {
             bail!(
@@ -407,6 +379,35 @@ impl Sheet {
             self.warnings.add(line, column, text);
         }
     }
+}
+
+/// Finds the header and the separator of a CSV file.
+fn parse_csv<'a>(
+    purpose: Purpose,
+    limits: Limits,
+    text: &'a str,
+    notes: &mut Vec<String>,
+) -> Result<Table<'a>> {
+    let list = match purpose {
+        Purpose::Import => None,
+        Purpose::Names => Header::of_list(text),
+    };
+    let (header, separator) = list.map_or_else(|| Header::find(text), Ok)?;
+    limits.check_row(&header.record)?;
+    let line = header.record.line;
+    if has_too_many_rows(text, separator, line, limits.rows()) {
+        return Err(limits.too_many_rows());
+    }
+    if line > 1 + usize::from(declared_separator(text).is_some()) {
+        notes.push(format!(
+            "ignoring the lines above the header in line {line}"
+        ));
+    }
+    Ok(Table {
+        header,
+        records: Box::new(Records::new(text, separator).map(Ok)),
+        places: Places::Cells,
+    })
 }
 
 /// Returns the number and heading of each column that the import doesn't use.

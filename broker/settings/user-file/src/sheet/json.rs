@@ -16,7 +16,7 @@ const MAX_FIELDS: usize = 64;
 /// Maximum size of one user. Only one is parsed at a time, because a tree can take a hundred times the size of its text.
 const MAX_USER_BYTES: usize = 1 << 20;
 
-/// Users of a JSON file.
+/// Header and rows of a file of users.
 pub struct Table<'a> {
     pub header: Header,
     /// Rows, which are created one at a time to save memory.
