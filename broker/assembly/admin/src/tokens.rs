@@ -1,6 +1,7 @@
 //! `tokens`: lists, creates and revokes the managed tokens of the API.
 
 use std::cell::Cell;
+use std::time::SystemTime;
 
 use dunlin_api::ErrorCode;
 use dunlin_api::tokens::{
@@ -12,12 +13,12 @@ use dunlin_catalog::{Catalog, shorten_author};
 use dunlin_config::schema::scalar::Scalar;
 use dunlin_config::{AdminRole, AdminToken, Sha256Digest};
 use dunlin_text::timestamps::format_utc;
+use dunlin_text::timestamps::unix_millis;
 use sha2::{Digest, Sha256};
 
 use crate::access::change::{commit_failure, wait_for_other_nodes};
 use crate::call::Call;
 use crate::http::reply::{self, Answer, Reply};
-use crate::oidc::provider::system_time_ms;
 use crate::oidc::secrets::random;
 use crate::tenant_scope;
 
@@ -51,7 +52,7 @@ pub async fn list(call: &Call) -> Answer<ApiTokens> {
     }
     tokens.retain(|token| own.is_none() || token.tenant == *own);
     tokens.sort_by(|one, other| one.name.cmp(&other.name));
-    let now = system_time_ms();
+    let now = unix_millis(SystemTime::now());
     for token in &mut tokens {
         token.expired = token.expires_at.is_some_and(|end| end <= now);
     }
@@ -63,7 +64,7 @@ pub async fn list(call: &Call) -> Answer<ApiTokens> {
 }
 
 pub async fn create(call: &Call, request: NewApiToken) -> Answer<ApiTokenCreated> {
-    let now = system_time_ms();
+    let now = unix_millis(SystemTime::now());
     let expires_at = expiry(call, request.expires_at, now)?;
     let wanted = parse(call, request)?;
     if !call.admin.catalog.supports_version_7() {

@@ -1,18 +1,17 @@
 //! Converts the attributes, dates and overlaps of users between the API and the catalog.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dunlin_api::access::User;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::profiles::{Expiry, ProfileChange};
-
-use crate::oidc::provider::system_time_ms;
+use dunlin_text::timestamps::unix_millis;
 
 /// Returns a managed user as the API shows it.
 pub fn describe(catalog: &Catalog, name: &str) -> User {
     let profile = catalog.profile(name);
-    let now = system_time_ms();
+    let now = unix_millis(SystemTime::now());
     User {
         name: name.into(),
         managed: true,

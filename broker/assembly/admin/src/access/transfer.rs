@@ -4,7 +4,7 @@
 //! hashing thousands of them takes minutes. Callers get those hashes from `access/users/hash`, a few at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dunlin_api::access::{User, UserCreated};
 use dunlin_api::user_transfer::{
@@ -15,6 +15,7 @@ use dunlin_catalog::edit::{Edit, MAX_USERS_PER_IMPORT, check_user_name};
 use dunlin_catalog::profiles::{Expiry, MAX_ATTRIBUTES, ProfileChange};
 use dunlin_catalog::superusers::Superusers;
 use dunlin_managed::catalog::leftovers;
+use dunlin_text::timestamps::unix_millis;
 use dunlin_topic::tenant;
 use tokio::task::yield_now;
 
@@ -25,7 +26,6 @@ use super::{change, passwords, profiles, token_checks};
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::http::request_body::BodyLimits;
-use crate::oidc::provider::system_time_ms;
 use crate::tenant_scope::{self, OwnUsers};
 
 /// Limits of an import request. Its bytes fit the maximum number of users with the longest names and hashes, and 400
@@ -124,7 +124,7 @@ impl Import {
             may_replace,
             keep_old: self.keep_old,
             superusers: self.superusers.clone(),
-            now_ms: system_time_ms(),
+            now_ms: unix_millis(SystemTime::now()),
         }
     }
 

@@ -1,6 +1,7 @@
 //! `users`: lists and shows users, and creates and changes managed ones.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
 
 use dunlin_api::ErrorCode;
 use dunlin_api::access::{
@@ -11,6 +12,7 @@ use dunlin_auth::AccessPolicy;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
 use dunlin_catalog::profiles::ScannedUser;
+use dunlin_text::timestamps::unix_millis;
 use dunlin_topic::tenant;
 
 use super::listing::Listing;
@@ -20,7 +22,6 @@ use super::user_limits::{UserLimits, stored_bytes};
 use super::{change, profiles, token_checks};
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
-use crate::oidc::provider::system_time_ms;
 use crate::tenant_scope::OwnUsers;
 
 pub async fn page(call: &Call) -> Answer<Users> {
@@ -176,7 +177,7 @@ pub async fn create(call: &Call, user: NewUser) -> Answer<UserAdded> {
         name: name.clone(),
         hash,
         profile,
-        now_ms: system_time_ms(),
+        now_ms: unix_millis(SystemTime::now()),
     };
     let check = |base: &Catalog| {
         token_checks::check_users(call, base, [&name])?;
@@ -248,7 +249,7 @@ pub async fn set_password(call: &Call, request: NewPassword) -> Answer<PasswordC
     let name = name_of_user_to_change(call, &scope).await?;
     let keep_old = profiles::overlap(request.keep_old_seconds);
     let (hash, password) = new_hash(&call.caller, request).await?;
-    let now_ms = system_time_ms();
+    let now_ms = unix_millis(SystemTime::now());
     let edit = Edit::SetPassword {
         name: name.clone(),
         hash,
@@ -276,7 +277,7 @@ pub async fn patch(call: &Call, changes: UserChanges) -> Answer<AccessChanged> {
         name: name.clone(),
         profile,
         ends_overlap: changes.end_old_password,
-        now_ms: system_time_ms(),
+        now_ms: unix_millis(SystemTime::now()),
     };
     let check = |base: &Catalog| {
         token_checks::check_users(call, base, [&name])?;

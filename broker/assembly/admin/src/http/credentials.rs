@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dunlin_catalog::sign_ins::SignIns;
 use dunlin_config::{AdminRole, AdminToken, TokenSecret};
+use dunlin_text::timestamps::unix_millis;
 
 use crate::oidc::error::OidcError;
 use crate::oidc::person::{Person, roles_by_digest};
-use crate::oidc::provider::{Provider, system_time_ms};
+use crate::oidc::provider::Provider;
 use crate::oidc::secrets::{digest, encode_digest};
 
 /// Immutable set of the accepted bearer tokens.
@@ -217,7 +218,8 @@ impl Identity {
     /// Returns the time until the token expires.
     pub fn time_left(&self) -> Option<Duration> {
         Some(Duration::from_millis(
-            self.expires_at?.saturating_sub(system_time_ms()),
+            self.expires_at?
+                .saturating_sub(unix_millis(SystemTime::now())),
         ))
     }
 }

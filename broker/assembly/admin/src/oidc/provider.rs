@@ -104,7 +104,9 @@ impl Provider {
             .known
             .load_full()
             .ok_or_else(|| unavailable("its keys could not be fetched, see the broker's log"))?;
-        let problem = match known.keys.verify(audience, token, system_time_ms() / 1000) {
+        // Tokens contain dates of other machines, so the broker's internal clock doesn't fit.
+        let now = unix_millis(SystemTime::now());
+        let problem = match known.keys.verify(audience, token, now / 1000) {
             Ok(claims) => return serde_json::from_str(&claims).map_err(unavailable),
             Err(TokenError::Unavailable(cause)) => return Err(OidcError::Unavailable(cause)),
             Err(error @ TokenError::TooLarge(_)) => {
@@ -283,11 +285,6 @@ impl Endpoints {
             None => Ok(()),
         }
     }
-}
-
-/// Returns the milliseconds since 1970. Tokens contain dates of other machines, so the broker's internal clock doesn't fit.
-pub fn system_time_ms() -> u64 {
-    unix_millis(SystemTime::now())
 }
 
 /// Adds an ID token to a sign-out URL, if it fits. Otherwise `client_id` identifies the client.

@@ -2,14 +2,15 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use dunlin_api::sign_in::{Endpoint, Me, SignIn, SignIns, SignInsEnded, SignOut, SignedOut};
+use dunlin_text::timestamps::unix_millis;
 
 use super::store;
 use crate::access::change::commit_failure;
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
-use crate::oidc::provider::system_time_ms;
 use crate::oidc::secrets::digest;
 use crate::route::Route;
 
@@ -56,7 +57,7 @@ pub async fn sign_out(call: &Call, request: SignOut) -> Answer<SignedOut> {
 
 pub async fn list(call: &Call) -> Answer<SignIns> {
     let accepted = call.admin.tokens.accepted();
-    let now = system_time_ms();
+    let now = unix_millis(SystemTime::now());
     let mut sign_ins = Vec::new();
     for (digest, stored) in &call.admin.catalog.current().sign_ins().0 {
         let owner = accepted.owner_of(digest).ok();

@@ -2,13 +2,14 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use dunlin_api::ErrorCode;
 use dunlin_audit::entry::{self, SIGN_IN};
 use dunlin_catalog::CommitError;
 use dunlin_catalog::sign_ins::SignIn;
 use dunlin_config::Secret;
+use dunlin_text::timestamps::unix_millis;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use serde::Deserialize;
@@ -25,7 +26,7 @@ use crate::http::request_body::{BodyLimits, parse_json};
 use crate::oidc::attempt::{Attempt, Callback};
 use crate::oidc::error::OidcError;
 use crate::oidc::person::Person;
-use crate::oidc::provider::{Provider, system_time_ms};
+use crate::oidc::provider::Provider;
 use crate::oidc::secrets::{digest, random};
 
 pub const PATH: &str = "/sign-in";
@@ -185,7 +186,7 @@ async fn store_sign_in(
 ) -> Answer<String> {
     // The prefix keeps command lines from taking the token for an option.
     let token = format!("dunlin-{}", random().map_err(internal_error)?);
-    let at = system_time_ms();
+    let at = unix_millis(SystemTime::now());
     let sign_in = SignIn {
         name: person.name.clone(),
         subject: digest(&person.subject),
