@@ -295,8 +295,13 @@ impl Catalog {
         });
         let names = BTreeSet::from_iter(names);
         names.into_iter().filter(move |name| {
-            let mut before = older.working_hashes(name, now_ms).into_iter();
-            before.any(|hash| !self.working_hashes(name, now_ms).contains(&hash))
+            let before = older.working_hashes(name, now_ms);
+            // New users, of which an import has thousands, need no second lookup.
+            if before.is_empty() {
+                return false;
+            }
+            let after = self.working_hashes(name, now_ms);
+            before.iter().any(|hash| !after.contains(hash))
         })
     }
 

@@ -103,9 +103,9 @@ impl Users {
         let Some(name) = managed_user(client) else {
             return false;
         };
-        // Release 0.5.0 has not stored the version of the password. Only restored clients lack an MQTT version.
+        // Release 0.5.0 has not stored the version of the password.
         let Some(version) = client.password_version else {
-            return client.version.is_none() && self.catalog.uses_old_password(name);
+            return client.is_restored() && self.catalog.uses_old_password(name);
         };
         match &self.with_old_password {
             Some(users) => users.contains((name, version)),

@@ -157,6 +157,11 @@ impl<'c> ClientView<'c> {
     pub fn labels(&self) -> &'c Labels {
         self.origin.labels()
     }
+
+    /// See [`ClientInfo::is_restored`].
+    pub fn is_restored(&self) -> bool {
+        self.version.is_none()
+    }
 }
 
 const RELAYED: u32 = 1 << 31;
