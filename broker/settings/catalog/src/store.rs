@@ -236,6 +236,18 @@ impl CatalogStore {
         self.shared.as_ref().map_or(Ok(()), |log| log.check())
     }
 
+    /// Checks that the cluster could commit the change from `base` to `next` now, and that all nodes could read its users.
+    ///
+    /// # Errors
+    /// The cluster is unavailable, or has nodes that are too old.
+    pub fn check_change(&self, base: &Catalog, mut next: Catalog) -> Result<(), CommitError> {
+        self.check_available()?;
+        if !self.supports_version_7() {
+            next.forget_dates_since(base)?;
+        }
+        Ok(())
+    }
+
     /// Calls `prepare` with the newest catalog, stores the [next](Catalog::next) version that it returns, and puts that
     /// into effect on this node. If `version` is set and more than bans and sign-ins have changed since, the change fails
     /// with a conflict. Returns the catalog on which the change was based, and the result of storing the change.

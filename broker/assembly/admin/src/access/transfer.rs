@@ -12,7 +12,7 @@ use dunlin_api::user_transfer::{
 };
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::{Edit, MAX_USERS_PER_IMPORT, check_user_name};
-use dunlin_catalog::profiles::{Expiry, MAX_ATTRIBUTES, ProfileChange};
+use dunlin_catalog::profiles::{MAX_ATTRIBUTES, ProfileChange};
 use dunlin_catalog::superusers::Superusers;
 use dunlin_managed::catalog::leftovers;
 use dunlin_text::timestamps::unix_millis;
@@ -100,19 +100,14 @@ pub async fn check(call: &Call, records: UserRecords) -> Answer<ImportPlan> {
     plan.tenants_with_listener = tenants_with_listener(call);
     let added = call.number(TOTAL.name).unwrap_or(plan.counts.created);
     let limits = UserLimits::of(call, &base, added).await;
-    let store = &call.admin.catalog;
-    let obstacle = if let Err(what) = import.check_limits(&limits, &base, &plan, added) {
-        Some(what)
-    } else if let Err(error) = import.edit(true).apply(&base) {
-        Some(error.to_string())
-    } else if import.needs_profiles() && !store.supports_version_7() {
-        Some(
-            "attributes, expiries and old passwords need a newer release: update all nodes first"
-                .into(),
-        )
-    } else {
-        store.check_available().err().map(|error| error.to_string())
+    let check_storable = |()| {
+        let next = import.edit(true).apply(&base);
+        let next = next.map_err(|error| error.to_string())?;
+        let checked = call.admin.catalog.check_change(&base, next);
+        checked.map_err(|error| error.to_string())
     };
+    let within_limits = import.check_limits(&limits, &base, &plan, added);
+    let obstacle = within_limits.and_then(check_storable).err();
     Ok(ImportPlan { obstacle, ..plan })
 }
 
@@ -126,14 +121,6 @@ impl Import {
             superusers: self.superusers.clone(),
             now_ms: unix_millis(SystemTime::now()),
         }
-    }
-
-    /// Returns whether a node of release 0.5.0 could not enforce this import.
-    fn needs_profiles(&self) -> bool {
-        let is_used = |profile: &ProfileChange| {
-            profile.sets_attributes() || matches!(profile.expiry, Expiry::At(_))
-        };
-        self.keep_old.is_some() || self.profiles.values().any(is_used)
     }
 
     /// Checks the limits for `added` new users, and for the attributes of the existing users in `plan`.
