@@ -10,6 +10,7 @@ mod connecting;
 mod deadline;
 mod presence;
 mod relay;
+mod request;
 mod send_back;
 mod tenants;
 mod verification;
