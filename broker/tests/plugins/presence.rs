@@ -2,10 +2,10 @@
 
 use dunlin_codec::{Qos, ReasonCode};
 use dunlin_testkit::fleet::{Device, EVENTS, expect_events, receive_json};
-use dunlin_testkit::managed::{request, succeed};
+use dunlin_testkit::managed::{get, request, succeed, user};
 use dunlin_testkit::settings::{expect_error, expect_output};
 use dunlin_testkit::{Daemon, LISTENER};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::rules::rules;
 use crate::web_sink::WebSink;
@@ -78,7 +78,7 @@ fn rules_for_events_without_presence_cause_a_warning() {
 }
 
 #[test]
-fn a_ban_on_an_attribute_that_looks_secret_needs_its_name_in_the_settings() {
+fn a_ban_on_an_attribute_of_a_plugin_needs_its_name_in_the_settings() {
     let jwt = format!(
         "grants.crypto = true\nkey_sets = [{{ name = 'main', secret = '{KEY}' }}]\n\
          config = {{ key_set = 'main', attributes = {{ token_type = 'kind' }} }}"
@@ -102,6 +102,42 @@ fn a_ban_on_an_attribute_that_looks_secret_needs_its_name_in_the_settings() {
     };
     assert_eq!(device.ask(&daemon).1, ReasonCode::Banned);
     expect_error(&daemon, "config unset presence.attributes", "token_type");
+}
+
+#[test]
+fn clients_have_only_the_named_attributes_of_a_plugin() {
+    let jwt = format!(
+        "grants.crypto = true\nkey_sets = [{{ name = 'main', secret = '{KEY}' }}]\n\
+         config = {{ key_set = 'main', attributes = {{ site = 'site', SIMPin = 'pin' }} }}"
+    );
+    let daemon = Daemon::start(&format!(
+        "presence.attributes = ['*', 'site']{LISTENER}{}",
+        plugin("auth-jwt", &jwt)
+    ));
+    let password = &token(r#"{"sub":"ada","site":"north","pin":"1234","exp":4000000000}"#);
+    let device = Device {
+        password,
+        ..Device::new("pump", "ada")
+    };
+    let _pump = device.connect(&daemon);
+    let shown = get(&daemon, "clients/pump");
+    assert_eq!(shown["attributes"], json!({ "site": "north" }));
+
+    let mut bob = user("bob");
+    bob["attributes"] = json!({ "model": "x" });
+    succeed(&daemon, "POST", "users", &bob);
+    assert_eq!(get(&daemon, "clients?attribute=model")["total"], 0);
+    for method in ["GET", "DELETE"] {
+        let (status, error) = request(&daemon, method, "clients?attribute=SIMPin", &Value::Null);
+        assert_eq!(status, 400, "{error}");
+        assert!(error.to_string().contains("presence.attributes"), "{error}");
+    }
+    // A managed user can get this attribute later.
+    let ban = "bans/matching?attribute=state=stolen&confirm=true";
+    let (status, answer) = request(&daemon, "POST", ban, &json!({}));
+    assert_eq!(status, 200, "{answer}");
+    let warnings = answer["warnings"].to_string();
+    assert!(warnings.contains("presence.attributes"), "{answer}");
 }
 
 #[test]

@@ -123,12 +123,12 @@ pub const FILTER: [Parameter; 7] = [
     ),
     Parameter::text(
         "attribute",
-        "Attribute of the login or of the managed user: `NAME=PATTERN`, or `NAME` for any value",
+        "Attribute of the managed user, or one of the login that `presence.attributes` names: `NAME=PATTERN`, or `NAME` for any value",
     )
     .repeatable(),
     Parameter::text(
         "property",
-        "CONNECT property that `presence.properties` selects: `NAME=PATTERN`, or `NAME` for any value",
+        "CONNECT property that `presence.properties` names: `NAME=PATTERN`, or `NAME` for any value",
     )
     .repeatable(),
 ];
@@ -271,9 +271,9 @@ responses! {
         /// Size of the payloads in `sent`.
         pub sent_bytes: Option<u64>,
     } optional {
-        /// Attributes of the client's managed user, and those of its login that don't look like secrets.
+        /// Attributes of the client's managed user, and those of its login that `presence.attributes` names.
         pub attributes: Option<BTreeMap<String, String>>,
-        /// Properties of the client's CONNECT that `presence.properties` selects.
+        /// Properties of the client's CONNECT that `presence.properties` names.
         pub properties: Option<BTreeMap<String, String>>,
         /// Whether the client has logged in with the old password of a managed user.
         pub uses_old_password: Option<bool>,

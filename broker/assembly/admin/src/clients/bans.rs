@@ -25,6 +25,7 @@ use tokio::time::timeout;
 use self::disconnect::disconnect;
 pub use self::disconnect::reason_for_session;
 pub use self::filters::ineffective;
+use super::labels::{self, KeptLabels};
 use super::selection;
 use crate::access::change::wait_for_other_nodes;
 use crate::call::Call;
@@ -73,6 +74,8 @@ pub async fn list(call: &Call) -> Answer<Bans> {
     let catalog = call.admin.catalog.current();
     // A node that fetches the bans computes their remaining times from the dates and `now_at`.
     let needs_own_dates = wants_all && call.caller.is_node;
+    let running = call.admin.config.running();
+    let kept = KeptLabels::new(&call.admin, &running.current.config.presence);
     let mut bans = Vec::new();
     for (target, ban) in entries {
         if check_target(call, &users, &target).is_err() {
@@ -91,7 +94,7 @@ pub async fn list(call: &Call) -> Answer<Bans> {
             record.by = Some("operator".into());
         }
         record.can_change = users.is_limited().then(|| !is_foreign(call, &target));
-        record.warning = filters::warning(&call.admin, &target);
+        record.warning = filters::warning(&call.admin, &kept, &target);
         bans.push(record);
     }
     sort(&mut bans);
@@ -183,6 +186,7 @@ async fn add_filter(call: &Call, conditions: ClientFilter, terms: BanTerms) -> A
     let target = filters::target_for(call, conditions.clone())?;
     // The node that has received the request has made these checks.
     if !call.caller.is_node {
+        labels::check_ban(&call.admin, &conditions)?;
         selection::check_for_action(call, &conditions)?;
         filters::check_tenant_prefix(call, &conditions)?;
         if call.flag(CONFIRM.name) != Some(true) {
@@ -246,7 +250,9 @@ async fn set(
         version: admin.bans.next_version(&target),
     };
     let record = describe(&target, &ban, clock);
-    let mut warnings = Vec::new();
+    let running = admin.config.running();
+    let kept = KeptLabels::new(admin, &running.current.config.presence);
+    let mut warnings = Vec::from_iter(filters::warning(admin, &kept, &target));
     // The warning names the users of other tenants.
     if let (BanTarget::User(user), None) = (&target, &call.caller.tenant) {
         warnings.extend(admin.short_name_warning(user));

@@ -9,6 +9,7 @@ use hyper::StatusCode;
 use tokio::time::timeout;
 
 use super::details::{DETAILS_TIMEOUT, DISCONNECTED_BY_OPERATOR};
+use super::labels;
 use super::selection::{self, Selection};
 use crate::call::Call;
 use crate::context::Admin;
@@ -27,6 +28,7 @@ pub async fn disconnect_matching(call: &Call) -> Answer<Disconnected> {
         ));
     }
     // No other node is asked before this one has accepted the request.
+    labels::check(&call.admin, &filter)?;
     selection::check_for_action(call, &filter)?;
     if call.flag(CONFIRM.name) != Some(true) {
         let preview = selection::preview(call, &filter).await;

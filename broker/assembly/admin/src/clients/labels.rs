@@ -5,7 +5,7 @@ use std::fmt;
 
 use dunlin_config::PresenceConfig;
 use dunlin_connection::{BanTarget, ClientFilter};
-use dunlin_router::{EventDetails, Labels};
+use dunlin_router::Labels;
 
 use crate::context::Admin;
 use crate::http::reply::{self, Answer};
@@ -14,29 +14,63 @@ use crate::http::reply::{self, Answer};
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub enum MissingLabel {
     Property(String),
-    /// Attribute from a plugin's login whose name looks like that of a secret.
+    /// Attribute from a plugin's login.
     Attribute(String),
 }
 
-impl MissingLabel {
-    /// Returns a label without which `filter` misses clients under the settings `presence`.
-    pub fn of(admin: &Admin, presence: &PresenceConfig, filter: &ClientFilter) -> Option<Self> {
-        let mut properties = filter.properties().iter().map(|condition| &condition.name);
-        if let Some(name) =
-            properties.find(|name| !EventDetails::selects(&presence.properties, name))
-        {
-            return Some(Self::Property(name.clone()));
-        }
-        let mut attributes = filter.attributes().iter().map(|condition| &condition.name);
-        let name = attributes.find(|name| Labels::hides_attribute(name, &presence.attributes))?;
-        // Without such a plugin, only managed users have attributes, and filters see all of those.
+/// Labels that the sessions of this node keep under some settings.
+pub struct KeptLabels<'p> {
+    presence: &'p PresenceConfig,
+    has_login_plugin: bool,
+    has_managed_users: bool,
+}
+
+impl<'p> KeptLabels<'p> {
+    pub fn new(admin: &Admin, presence: &'p PresenceConfig) -> Self {
         let plugins = admin.listeners.borrow().plugins().stats();
         let has_login_plugin = plugins
             .iter()
             .any(|plugin| plugin.class == "auth" && !plugin.is_shadow);
-        has_login_plugin.then(|| Self::Attribute(name.clone()))
+        KeptLabels {
+            presence,
+            has_login_plugin,
+            has_managed_users: admin.catalog.current().user_count() > 0,
+        }
     }
 
+    /// Returns a label without which `filter` may miss clients.
+    pub fn missing(&self, filter: &ClientFilter) -> Option<MissingLabel> {
+        self.missing_unless(filter, |_| false)
+    }
+
+    /// Returns a label without which a ban has no effect at all. A managed user can get any attribute later.
+    pub fn missing_for_ban(&self, filter: &ClientFilter) -> Option<MissingLabel> {
+        self.missing_unless(filter, |_| self.has_managed_users)
+    }
+
+    fn missing_unless(
+        &self,
+        filter: &ClientFilter,
+        is_user_attribute: impl Fn(&str) -> bool,
+    ) -> Option<MissingLabel> {
+        let mut properties = filter.properties().iter().map(|condition| &condition.name);
+        if let Some(name) = properties.find(|name| !Labels::keeps(&self.presence.properties, name))
+        {
+            return Some(MissingLabel::Property(name.clone()));
+        }
+        // Without such a plugin, only managed users have attributes, and filters see all of those.
+        if !self.has_login_plugin {
+            return None;
+        }
+        let mut attributes = filter.attributes().iter().map(|condition| &condition.name);
+        let name = attributes.find(|name| {
+            !Labels::keeps(&self.presence.attributes, name) && !is_user_attribute(name.as_str())
+        })?;
+        Some(MissingLabel::Attribute(name.clone()))
+    }
+}
+
+impl MissingLabel {
     /// Returns the key of the setting that has to name the label.
     pub fn setting(&self) -> &'static str {
         match self {
@@ -51,46 +85,62 @@ impl fmt::Display for MissingLabel {
         match self {
             Self::Property(name) => write!(f, "the CONNECT property {name:?}"),
             Self::Attribute(name) => {
-                write!(f, "the possibly secret attribute {name:?} from plugins")
+                write!(f, "the attribute {name:?} from plugins")
             }
         }
     }
 }
 
-/// Refuses a filter with a [`MissingLabel`].
+/// Refuses a filter that cannot match any of the present clients, because of a [`MissingLabel`].
 pub fn check(admin: &Admin, filter: &ClientFilter) -> Answer<()> {
-    let running = admin.config.running();
-    let Some(label) = MissingLabel::of(admin, &running.current.config.presence, filter) else {
+    if filter.attributes().is_empty() && filter.properties().is_empty() {
         return Ok(());
-    };
-    let parameter = match label {
-        MissingLabel::Property(_) => "property",
-        MissingLabel::Attribute(_) => "attribute",
-    };
-    Err(reply::bad_request(&format!(
-        "{parameter}: the broker doesn't keep {label}; add it to {}, which applies to later logins",
-        label.setting()
-    )))
+    }
+    let running = admin.config.running();
+    let kept = KeptLabels::new(admin, &running.current.config.presence);
+    let catalog = admin.catalog.current();
+    refuse(kept.missing_unless(filter, |name| catalog.has_user_attribute(name)))
+}
+
+/// Refuses a ban that would have no effect, because of a [`MissingLabel`].
+pub fn check_ban(admin: &Admin, filter: &ClientFilter) -> Answer<()> {
+    let running = admin.config.running();
+    refuse(KeptLabels::new(admin, &running.current.config.presence).missing_for_ban(filter))
 }
 
 /// Returns a sentence for each label that working bans would lose under the settings `next`.
 pub fn effects_on_bans(admin: &Admin, next: &PresenceConfig) -> Vec<String> {
     let running = admin.config.running();
-    let current = &running.current.config.presence;
+    let current = KeptLabels::new(admin, &running.current.config.presence);
+    let next = KeptLabels::new(admin, next);
     let mut lost = BTreeSet::new();
     let bans = admin.admissions.bans();
     bans.for_each_active(admin.router.now().wall, |target, _| {
         if let BanTarget::Filter(filter) = target
-            && MissingLabel::of(admin, current, filter.conditions()).is_none()
+            && current.missing(filter.conditions()).is_none()
         {
-            lost.extend(MissingLabel::of(admin, next, filter.conditions()));
+            lost.extend(next.missing(filter.conditions()));
         }
     });
     let describe = |label: &MissingLabel| {
         format!(
-            "Bans on {label} stop working, because {} no longer selects it: banned clients can connect again.",
+            "Bans on {label} stop working, because {} no longer names it: banned clients can connect again.",
             label.setting()
         )
     };
     lost.iter().map(describe).collect()
+}
+
+fn refuse(missing: Option<MissingLabel>) -> Answer<()> {
+    let Some(label) = missing else {
+        return Ok(());
+    };
+    let start = match label {
+        MissingLabel::Property(_) => "property:",
+        MissingLabel::Attribute(_) => "attribute: no managed user has it, and",
+    };
+    Err(reply::bad_request(&format!(
+        "{start} the broker doesn't keep {label}; add it to {}, which applies to later logins",
+        label.setting()
+    )))
 }

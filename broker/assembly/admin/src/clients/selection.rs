@@ -150,14 +150,13 @@ pub fn check_for_list(call: &Call) -> Answer<()> {
     labels::check(&call.admin, &filter)
 }
 
-/// Refuses a filter for a bulk action or a ban if it can't work. The filter may be empty.
+/// Refuses a filter for a bulk action or a ban if it can't work, apart from its [`labels`]. The filter may be empty.
 pub fn check_for_action(call: &Call, filter: &ClientFilter) -> Answer<()> {
     if filter.address().is_some_and(|address| !address.is_valid()) {
         return Err(reply::bad_request(
             "address: must be an IP address, its beginning up to a dot or colon, or a range such as 10.0.0.0/8",
         ));
     }
-    labels::check(&call.admin, filter)?;
     check_all_nodes_updated(call)
 }
 

@@ -109,7 +109,9 @@ impl ConnectingClient {
     }
 
     fn labels_before_login(&self) -> Labels {
-        Labels::of_login(&[], &[], &[], self.event_properties.as_ref())
+        let limits = self.listener.limits.load();
+        let names = &limits.event_content.properties;
+        Labels::of_login(&[], &[], &[], self.event_properties.as_ref(), names)
     }
 
     fn check_filters(

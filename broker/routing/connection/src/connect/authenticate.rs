@@ -388,8 +388,14 @@ fn labels_of(
     let password = request.password.as_deref();
     let data = request.authentication.as_ref().map(|it| &*it.data);
     let credentials = [password, data].map(Option::unwrap_or_default);
-    let public_names = &limits.event_content.attributes;
-    Labels::of_login(&grant.attributes, public_names, &credentials, properties)
+    let names = &limits.event_content;
+    Labels::of_login(
+        &grant.attributes,
+        &names.attributes,
+        &credentials,
+        properties,
+        &names.properties,
+    )
 }
 
 /// Gives a client a random client ID, if it has sent none or the listener assigns all of them.

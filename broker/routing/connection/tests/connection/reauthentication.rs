@@ -6,7 +6,7 @@ use dunlin_auth::{
     AccessPolicy, Authenticator, AuthenticatorOutcome, BoxFuture, Certificate, CertificateUsername,
     ConnectRequest, Grant,
 };
-use dunlin_connection::PreAuthenticated;
+use dunlin_connection::{ConnectionLimits, EventContent, PreAuthenticated};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
@@ -49,11 +49,24 @@ impl Authenticator for LabellingAuthenticator {
     }
 }
 
+/// Starts a broker that keeps the attributes of [`LabellingAuthenticator`].
+fn labelling_broker() -> Broker {
+    let access = AccessPolicy::allow_all().with_authenticator(Arc::new(LabellingAuthenticator));
+    let broker = Broker::with_access(access);
+    broker.context.limits.store(Arc::new(ConnectionLimits {
+        event_content: EventContent {
+            attributes: vec!["code".into(), "echo".into()],
+            ..EventContent::default()
+        },
+        ..ConnectionLimits::default()
+    }));
+    broker
+}
+
 #[tokio::test]
 async fn a_reauthentication_replaces_the_attributes_but_reveals_no_credentials() {
     run(async {
-        let access = AccessPolicy::allow_all().with_authenticator(Arc::new(LabellingAuthenticator));
-        let broker = Broker::with_access(access);
+        let broker = labelling_broker();
         let mut stream = TcpStream::connect(broker.address).await.unwrap();
         let connect = &b"\x10\x16\0\x04MQTT\x05\x02\0\0\x08\x15\0\x01m\x16\0\x01a\0\x01c"[..];
         let auth = &b"\xF0\x0A\x19\x08\x15\0\x01m\x16\0\x01b"[..];
@@ -70,8 +83,7 @@ async fn a_reauthentication_replaces_the_attributes_but_reveals_no_credentials()
 #[tokio::test]
 async fn a_ban_applies_to_the_attributes_of_a_reauthentication() {
     run(async {
-        let access = AccessPolicy::allow_all().with_authenticator(Arc::new(LabellingAuthenticator));
-        let broker = Broker::with_access(access);
+        let broker = labelling_broker();
         ban(&broker.admissions, filter("attribute=code=98"));
         let mut stream = TcpStream::connect(broker.address).await.unwrap();
         let connect = b"\x10\x16\0\x04MQTT\x05\x02\0\0\x08\x15\0\x01m\x16\0\x01a\0\x01c";

@@ -86,7 +86,7 @@ impl EventDetails {
     }
 
     /// Returns whether `names`, the value of a setting, selects the property or attribute `name`.
-    pub fn selects(names: &[String], name: &str) -> bool {
+    fn selects(names: &[String], name: &str) -> bool {
         names.iter().any(|entry| entry == ALL || entry == name)
     }
 

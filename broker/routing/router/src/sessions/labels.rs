@@ -14,24 +14,6 @@ const PROPERTY: char = 'p';
 /// Character after each name and value.
 const END: char = '\0';
 
-/// Parts of the names of attributes that are left out, in lower case and without separators.
-const SECRET_PARTS: [&str; 11] = [
-    "password",
-    "passwd",
-    "passphrase",
-    "secret",
-    "token",
-    "credential",
-    "authorization",
-    "cookie",
-    "apikey",
-    "accesskey",
-    "privatekey",
-];
-/// Like [`SECRET_PARTS`], but only as the last word of a name, because they are also parts of other words.
-const SECRET_WORDS: [&str; 9] = [
-    "key", "pass", "pwd", "pin", "psk", "jwt", "hash", "salt", "bearer",
-];
 /// Length from which a credential is searched within values. A shorter one would be found in many by chance.
 const MIN_SEARCHED_CREDENTIAL_BYTES: usize = 4;
 
@@ -62,14 +44,17 @@ impl Labels {
     }
 
     /// Returns the labels of a client that has logged in with `credentials`: its password and Authentication Data.
-    /// Leaves out reserved attributes, those with a credential, and those that [look like secrets](Self::hides_attribute).
+    /// [Keeps](Self::keeps) only named attributes and properties, and no attribute that is reserved or has a credential.
     pub fn of_login(
         attributes: &[(String, String)],
         public_names: &[String],
         credentials: &[&[u8]],
         properties: Option<&EventDetails>,
+        public_properties: &[String],
     ) -> Self {
-        let properties = Vec::from_iter(properties.into_iter().flat_map(EventDetails::properties));
+        let all = properties.into_iter().flat_map(EventDetails::properties);
+        let properties =
+            Vec::from_iter(all.filter(|(name, _)| Self::keeps(public_properties, name)));
         let properties = properties.iter().map(|(name, value)| (*name, &**value));
         Self::new(public(attributes, public_names, credentials), properties)
     }
@@ -88,10 +73,10 @@ impl Labels {
         )
     }
 
-    /// Returns whether a login's attribute is left out because its name looks like that of a secret. `public_names` is the
-    /// value of `presence.attributes`, in which `*` is no statement about a particular attribute.
-    pub fn hides_attribute(name: &str, public_names: &[String]) -> bool {
-        is_secret_name(name) && !public_names.iter().any(|public| public == name)
+    /// Returns whether sessions keep the attribute or property `name`, if its setting has the value `public_names`. Any
+    /// name can be that of a secret, so `*` doesn't count.
+    pub fn keeps(public_names: &[String], name: &str) -> bool {
+        public_names.iter().any(|public| public == name)
     }
 
     /// Reads the result of [`Labels::encoded`]. A text that is too long has no labels.
@@ -161,7 +146,7 @@ fn append<'t>(text: &mut String, kind: char, labels: impl IntoIterator<Item = (&
     }
 }
 
-/// Returns the attributes that are neither reserved nor likely to be secret.
+/// Returns the attributes that the operator has named, unless they are reserved or contain a credential.
 fn public<'t>(
     attributes: &'t [(String, String)],
     public_names: &[String],
@@ -169,25 +154,10 @@ fn public<'t>(
 ) -> impl Iterator<Item = (&'t str, &'t str)> {
     let attributes = attributes.iter().filter(move |(name, value)| {
         !name.starts_with('$')
-            && !Labels::hides_attribute(name, public_names)
+            && Labels::keeps(public_names, name)
             && !credentials.iter().any(|secret| reveals(value, secret))
     });
     attributes.map(|(name, value)| (name.as_str(), value.as_str()))
-}
-
-fn is_secret_name(name: &str) -> bool {
-    let lower_case = name.to_ascii_lowercase();
-    let joined = lower_case.replace(['_', '-', '.', ' '], "");
-    let is_last_word = |word: &str| {
-        lower_case.strip_suffix(word).is_some_and(|rest| {
-            let (before, last) = name.split_at(rest.len());
-            let is_camel_case =
-                before.ends_with(char::is_lowercase) && last.starts_with(char::is_uppercase);
-            is_camel_case || !before.ends_with(char::is_alphanumeric)
-        })
-    };
-    SECRET_PARTS.iter().any(|part| joined.contains(part))
-        || SECRET_WORDS.into_iter().any(is_last_word)
 }
 
 fn reveals(value: &str, credential: &[u8]) -> bool {
@@ -200,6 +170,8 @@ fn reveals(value: &str, credential: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dunlin_codec::{PropertiesBuf, Property};
+
     use super::*;
 
     fn owned(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -220,27 +192,30 @@ mod tests {
     }
 
     #[test]
-    fn reserved_and_secret_attributes_are_left_out() {
+    fn only_named_attributes_are_kept_and_never_reserved_ones_or_credentials() {
         let attributes = owned(&[
             ("$superuser", "true"),
-            ("accessToken", "t"),
-            ("Api-Key", "k"),
-            ("device_key", "k"),
-            ("signingKey", "k"),
-            ("simPIN", "k"),
-            ("https://example.com/psk", "k"),
+            ("aes256Key", "k"),
+            ("site", "north"),
             ("url", "https://ada:hunter2@example.com"),
-            ("compass", "north"),
             ("fw", "1.2"),
             ("token_type", "id"),
         ]);
-        let named = ["*", "url", "$superuser", "token_type"].map(String::from);
-        let labels = Labels::of_login(&attributes, &named, &[b"hunter2", b"1", b""], None);
+        let named = ["*", "url", "$superuser", "fw", "token_type"].map(String::from);
+        let labels = Labels::of_login(&attributes, &named, &[b"hunter2", b"1", b""], None, &[]);
         let kept = Vec::from_iter(labels.attributes());
-        assert_eq!(
-            kept,
-            [("compass", "north"), ("fw", "1.2"), ("token_type", "id")]
-        );
+        assert_eq!(kept, [("fw", "1.2"), ("token_type", "id")]);
+    }
+
+    #[test]
+    fn only_named_properties_are_kept() {
+        let mut sent = PropertiesBuf::new();
+        sent.push(Property::UserProperty("fw", "1.2")).unwrap();
+        sent.push(Property::UserProperty("SIMPin", "1234")).unwrap();
+        let named = ["*", "fw"].map(String::from);
+        let details = EventDetails::from_properties(sent.as_properties(), &named);
+        let labels = Labels::of_login(&[], &[], &[], details.as_ref(), &named);
+        assert_eq!(Vec::from_iter(labels.properties()), [("fw", "1.2")]);
     }
 
     #[test]
@@ -253,7 +228,7 @@ mod tests {
     #[test]
     fn a_reauthentication_keeps_the_properties() {
         let labels = Labels::new([("role", "old")], [("fw", "1")]);
-        let renewed = labels.with_attributes(&owned(&[("site", "n")]), &[], &[]);
+        let renewed = labels.with_attributes(&owned(&[("site", "n")]), &["site".into()], &[]);
         assert_eq!(renewed, Labels::new([("site", "n")], [("fw", "1")]));
     }
 }

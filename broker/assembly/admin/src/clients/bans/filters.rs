@@ -9,7 +9,7 @@ use dunlin_connection::{BanFilter, BanTarget, ClientFilter};
 use dunlin_topic::tenant;
 
 use crate::call::Call;
-use crate::clients::labels::MissingLabel;
+use crate::clients::labels::KeptLabels;
 use crate::context::Admin;
 use crate::http::reply::{self, Answer};
 use crate::tenant_scope;
@@ -20,9 +20,13 @@ pub fn ineffective(admin: &Admin) -> Option<Problem> {
     if !bans.has_filters() {
         return None;
     }
+    let running = admin.config.running();
+    let kept = KeptLabels::new(admin, &running.current.config.presence);
     let mut labels = BTreeSet::new();
     bans.for_each_active(admin.router.now().wall, |target, _| {
-        labels.extend(missing_label(admin, target));
+        if let BanTarget::Filter(filter) = target {
+            labels.extend(kept.missing_for_ban(filter.conditions()));
+        }
     });
     let label = labels.first()?;
     let text = format!(
@@ -33,8 +37,11 @@ pub fn ineffective(admin: &Admin) -> Option<Problem> {
 }
 
 /// Returns why a ban doesn't keep clients out on this node.
-pub fn warning(admin: &Admin, target: &BanTarget) -> Option<String> {
-    let label = missing_label(admin, target)?;
+pub fn warning(admin: &Admin, kept: &KeptLabels<'_>, target: &BanTarget) -> Option<String> {
+    let BanTarget::Filter(filter) = target else {
+        return None;
+    };
+    let label = kept.missing(filter.conditions())?;
     Some(format!(
         "This ban misses clients on node {}: add {label} to {}",
         admin.name,
@@ -73,12 +80,4 @@ pub fn check_tenant_prefix(call: &Call, conditions: &ClientFilter) -> Answer<()>
         return Ok(());
     }
     tenant_scope::check_name(&call.caller, pattern.as_str())
-}
-
-fn missing_label(admin: &Admin, target: &BanTarget) -> Option<MissingLabel> {
-    let BanTarget::Filter(filter) = target else {
-        return None;
-    };
-    let running = admin.config.running();
-    MissingLabel::of(admin, &running.current.config.presence, filter.conditions())
 }
