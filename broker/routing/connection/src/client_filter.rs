@@ -301,13 +301,13 @@ impl FromStr for ClientFilter {
 }
 
 impl LabelCondition {
-    /// Parses `NAME=PATTERN` or `NAME`, and ignores spaces around each part.
+    /// Parses `NAME=PATTERN` or `NAME`, and ignores spaces around each part, unless the pattern escapes them.
     ///
     /// # Errors
     /// The pattern is too long.
     pub fn new(text: &str) -> Result<Self, PatternTooLong> {
         let (name, pattern) = match text.split_once('=') {
-            Some((name, pattern)) => (name, Some(Pattern::new(pattern.trim())?)),
+            Some((name, value)) => (name, Some(Pattern::new(pattern::trim(value))?)),
             None => (text, None),
         };
         let name = name.trim().into();
@@ -418,6 +418,20 @@ mod tests {
                     &attribute=model&attribute=site=a%26b%20%2B%C3%A9%25&property=fw=1.*";
         assert_eq!(filter.as_ref().unwrap().to_string(), text);
         assert_eq!(text.parse::<ClientFilter>(), filter);
+    }
+
+    #[test]
+    fn an_escaped_space_is_part_of_the_value() {
+        for (text, value) in [
+            (r"fw=1\ ", "1 "),
+            (r"fw= \ 1 \  ", " 1  "),
+            (r"fw=1\\ ", r"1\"),
+            (r"fw=1\\\ ", r"1\ "),
+        ] {
+            let condition = LabelCondition::new(text).unwrap();
+            assert!(condition.matches(Some(value)), "{text}");
+            assert_eq!(LabelCondition::new(&condition.to_string()), Ok(condition));
+        }
     }
 
     #[test]

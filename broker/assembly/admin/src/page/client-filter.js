@@ -94,7 +94,7 @@ export const labelLists = ({ attributes = {}, properties = {} }) =>
 /** @param {string} title @param {string} parameter @param {Record<string, string>} labels */
 function labelList(title, parameter, labels) {
   const items = Object.entries(labels).map(([name, value]) => {
-    const href = "#clients" + query({ [parameter]: `${name}=${value.replace(/[*?\\]/g, "\\$&")}` });
+    const href = "#clients" + query({ [parameter]: `${name}=${value.replace(/[*?\\]|^\s|\s$/g, "\\$&")}` });
     return h("li", h("a", { href }, h("code", shortened(`${name}=${value}`))));
   });
   return items.length > 0 && [h("h3", title), h("ul.plain", items)];

@@ -27,7 +27,8 @@ export function searchField(hint, changed, name = "search") {
     "aria-keyshortcuts": "/", value: new URLSearchParams(location.hash.split("?")[1]).get(name) ?? "" }));
   // Until `changed` is called, the page still shows the answer to the previous text.
   function text() {
-    if (!typing) searched = node.value.trim();
+    // In a pattern, a backslash keeps the space after it.
+    if (!typing) searched = node.value.trimStart().replace(/(?<!\\)\s+$/, "");
     return searched;
   }
   /** Returns whether one of the values contains the text, ignoring case. @param {...unknown} values */

@@ -11,7 +11,7 @@ use std::fmt;
 const MAX_INNER_CHARACTERS: u32 = u128::BITS - 1;
 
 /// Pattern that matches whole texts, case-sensitively. `*` matches any characters, and `?` exactly one. A backslash makes
-/// a following `*`, `?` or backslash literal, and is itself literal anywhere else.
+/// a following `*`, `?`, space or backslash literal, and is itself literal anywhere else.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pattern {
     text: Box<str>,
@@ -121,6 +121,17 @@ impl fmt::Display for Pattern {
     }
 }
 
+/// Removes the spaces around a pattern, apart from one that a backslash escapes.
+pub(super) fn trim(pattern: &str) -> &str {
+    let pattern = pattern.trim_start();
+    let trimmed = pattern.trim_end();
+    let backslashes = trimmed.len() - trimmed.trim_end_matches('\\').len();
+    match pattern[trimmed.len()..].chars().next() {
+        Some(space) if backslashes % 2 == 1 => &pattern[..trimmed.len() + space.len_utf8()],
+        _ => trimmed,
+    }
+}
+
 /// Returns the literal parts of a pattern, and the wildcards between them.
 fn split(pattern: &str) -> (Vec<Box<str>>, Vec<char>) {
     let mut parts = Vec::new();
@@ -134,7 +145,8 @@ fn split(pattern: &str) -> (Vec<Box<str>>, Vec<char>) {
                 wildcards.push(character);
             }
             '\\' => {
-                let escaped = characters.next_if(|next| matches!(next, '*' | '?' | '\\'));
+                let escaped = characters
+                    .next_if(|next| matches!(next, '*' | '?' | '\\') || next.is_whitespace());
                 part.push(escaped.unwrap_or(character));
             }
             _ => part.push(character),
