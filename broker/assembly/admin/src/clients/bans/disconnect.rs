@@ -97,21 +97,21 @@ fn reason_by_filter(
     if is_reserved_client_id(&session.client_id) {
         return None;
     }
-    let policies = admin.listeners.borrow().policies();
+    let listeners = admin.listeners.borrow();
     let client = session.client_info();
     let listener = client.listener.as_deref().unwrap_or_default();
-    let (_, access) = match policies.iter().find(|(name, _)| name == listener) {
-        Some(own) => own,
+    let access = match listeners.find_context(listener) {
+        Some(own) => own.access.load_full(),
         None if listener == MqttEndpoint::LISTENER_NAME => return None,
         // The listener was removed, and the others have the same tenants.
-        None => policies.first()?,
+        None => listeners.any_policy()?,
     };
     let subject = BanSubject::of_session(&session.client_id, &client);
-    if !may_match(&subject, access) {
+    if !may_match(&subject, &access) {
         return None;
     }
     let bans = admin.admissions.bans();
-    bans.reason_by_filter(&subject, access, admin.router.now().wall)
+    bans.reason_by_filter(&subject, &access, admin.router.now().wall)
 }
 
 /// Returns all targets that match the client of a session, apart from filters.
