@@ -1,6 +1,7 @@
 //! One version of the catalog, and the kinds of its records.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 
 use dunlin_entries::{Changes, Entries, Versioned};
 use serde::de::DeserializeOwned;
@@ -83,7 +84,7 @@ pub enum Kind {
 }
 
 /// Maximum number of users with ended logins that [`Kinds`] lists. A larger change counts as one of all users.
-const MAX_ENDED_LOGINS: usize = 250_000;
+pub const MAX_ENDED_LOGINS: usize = 250_000;
 
 /// Kinds of the records in which two catalogs differ.
 #[derive(Clone, Debug, Default)]
@@ -93,7 +94,7 @@ pub struct Kinds {
     lists_users: bool,
     creates_users: bool,
     /// Up to [`MAX_ENDED_LOGINS`] users that were deleted, have expired or have lost a password. Only the store fills it.
-    ended_logins: BTreeSet<String>,
+    ended_logins: Arc<HashSet<String>>,
 }
 
 impl Kind {
@@ -168,7 +169,7 @@ impl Kinds {
 
     /// Returns the users that were deleted, have expired or have lost a password. Complete if the change
     /// [lists them](Self::lists_ended_logins).
-    pub fn ended_logins(&self) -> &BTreeSet<String> {
+    pub fn ended_logins(&self) -> &Arc<HashSet<String>> {
         &self.ended_logins
     }
 
@@ -179,12 +180,13 @@ impl Kinds {
     }
 
     pub(crate) fn add_ended_logins<'a>(&mut self, users: impl Iterator<Item = &'a str>) {
+        let ended_logins = Arc::make_mut(&mut self.ended_logins);
         for user in users {
-            if self.ended_logins.len() == MAX_ENDED_LOGINS {
+            if ended_logins.len() == MAX_ENDED_LOGINS {
                 self.lists_users = false;
                 return;
             }
-            self.ended_logins.insert(user.to_owned());
+            ended_logins.insert(user.to_owned());
         }
     }
 
@@ -254,7 +256,7 @@ impl Catalog {
             kinds,
             lists_users,
             creates_users,
-            ended_logins: BTreeSet::new(),
+            ended_logins: Arc::default(),
         }
     }
 

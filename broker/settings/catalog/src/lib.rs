@@ -60,7 +60,7 @@ mod users;
 mod version_6;
 mod waiter;
 
-pub use catalog::{Catalog, Head, Kind, Kinds, shorten_author};
+pub use catalog::{Catalog, Head, Kind, Kinds, MAX_ENDED_LOGINS, shorten_author};
 pub use dunlin_entries::{CommitError, SharedLog};
 pub use error::InvalidRecord;
 pub use settings_progress::SettingsProgress;

@@ -10,7 +10,7 @@
 mod tests;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -136,8 +136,8 @@ impl SessionReview {
     }
 
     /// Applies `terms` that only end the logins of `users`. Visits no session if there are neither users nor new rules.
-    fn apply_to_users(&self, mut terms: SessionTerms, users: &BTreeSet<String>) {
-        terms.only_users = Some(users.iter().cloned().collect());
+    fn apply_to_users(&self, mut terms: SessionTerms, users: &Arc<HashSet<String>>) {
+        terms.only_users = Some(Arc::clone(users));
         if !users.is_empty() || terms.has_new_rules {
             self.apply_to_all_sessions(terms);
             return;

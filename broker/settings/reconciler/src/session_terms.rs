@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use dunlin_auth::{AccessPolicy, Login, LoginStatus, PasswordVersion};
+use dunlin_catalog::MAX_ENDED_LOGINS;
 use dunlin_codec::ReasonCode;
 use dunlin_connection::{
     ListenerContext, apply_read_permissions, certificate_serial, is_reserved_client_id,
@@ -12,9 +13,6 @@ use dunlin_connection::{
 use dunlin_net::RevocationLists;
 use dunlin_queues::Address;
 use dunlin_router::{ClientInfo, Revocation, Router, Session};
-
-/// Maximum number of names that merged changes collect in [`SessionTerms::only_users`]. With more, all sessions are checked.
-const MAX_LISTED_USERS: usize = 250_000;
 
 /// Users and access rules to apply to each session. Applying them twice has no further effect.
 #[derive(Clone, Default)]
@@ -28,8 +26,8 @@ pub struct SessionTerms {
     /// Revocation lists for client certificates, each with the name of its listener. Empty if this change doesn't
     /// affect them.
     pub revocation_lists: Vec<(Arc<str>, Arc<RevocationLists>)>,
-    /// Users whose logins this change may end. `None` if it may affect any session.
-    pub only_users: Option<HashSet<String>>,
+    /// Users whose logins this change may end. `None` if it may affect any session, or over [`MAX_ENDED_LOGINS`] users.
+    pub only_users: Option<Arc<HashSet<String>>>,
     /// Whether this change may affect the read permissions of sessions beyond those of `only_users`.
     pub has_new_rules: bool,
 }
@@ -46,8 +44,12 @@ impl SessionTerms {
         self.policies = newer.policies;
         self.has_new_rules |= newer.has_new_rules;
         self.only_users = match (self.only_users.take(), newer.only_users) {
-            (Some(mut users), Some(more)) if users.len() + more.len() <= MAX_LISTED_USERS => {
-                users.extend(more);
+            (Some(mut users), Some(more)) if users.len() + more.len() <= MAX_ENDED_LOGINS => {
+                if users.is_empty() {
+                    users = more;
+                } else if !more.is_empty() {
+                    Arc::make_mut(&mut users).extend(more.iter().cloned());
+                }
                 Some(users)
             }
             _ => None,

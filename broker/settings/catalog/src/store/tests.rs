@@ -127,7 +127,9 @@ impl Node {
             policy.replace_with(|policy| policy.with_managed(access));
             let mut reviewed = reviewed.borrow_mut();
             if update.changed.lists_ended_logins() {
-                reviewed.extend(update.changed.ended_logins().iter().cloned());
+                let mut users = Vec::from_iter(update.changed.ended_logins().iter().cloned());
+                users.sort();
+                reviewed.extend(users);
             } else {
                 reviewed.push("*".into());
             }

@@ -153,7 +153,7 @@ async fn only_the_logins_of_listed_users_are_checked_even_with_new_rules() {
                 has_new_rules: true,
                 ..terms_with_user("eve")
             };
-            review.apply_to_users(terms, &BTreeSet::from([user.to_owned()]));
+            review.apply_to_users(terms, &Arc::new(HashSet::from([user.to_owned()])));
         };
         delete("nobody");
         yield_now().await;
@@ -215,7 +215,7 @@ async fn an_unloaded_session_gets_no_message_after_it_has_lost_the_read_permissi
         ..SessionTerms::default()
     });
     // A later change that doesn't affect the rules must not displace them.
-    review.apply_to_users(SessionTerms::default(), &BTreeSet::new());
+    review.apply_to_users(SessionTerms::default(), &Arc::default());
     publish(&router);
     assert_eq!(resume(&router, "ada").await, (true, 1));
     assert_eq!(resume(&router, "bob").await, (true, 0));
