@@ -2,10 +2,11 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::time::Instant;
 
 use serde_json::Value;
 
-use super::{Daemon, dial};
+use super::{Daemon, TIMEOUT, dial};
 
 /// An open event stream of the broker's HTTP API.
 pub struct Events(BufReader<TcpStream>);
@@ -30,7 +31,11 @@ impl Events {
 
     /// Waits for the next event of this kind, and returns its data.
     pub fn next(&mut self, kind: &str) -> Value {
-        while self.line() != format!("event: {kind}") {}
+        // Other events and keep-alive comments prevent the timeout of the socket.
+        let deadline = Instant::now() + TIMEOUT;
+        while self.line() != format!("event: {kind}") {
+            assert!(Instant::now() < deadline, "no event {kind:?} has arrived");
+        }
         let data = self.line();
         let data = data.strip_prefix("data: ").expect("data");
         serde_json::from_str(data).expect("JSON")
