@@ -15,9 +15,14 @@ const UPDATE_SECONDS = 2, MAX_RATES = 40;
 
 export function bridges(signal) {
   const counters = new Map();
-  const list = view(signal, { question: () => "bridges", seconds: UPDATE_SECONDS, show, fetch: (_, ended) => load(counters, ended) });
+  let isShown = true;
+  const list = view(signal, { question: () => isShown && "bridges", seconds: UPDATE_SECONDS, show, fetch: (_, ended) => load(counters, ended) });
+  function toggle(isWanted) {
+    isShown = isWanted;
+    list.update();
+  }
   const body = [heading("Bridges and plugins", "State and throughput of bridges, webhooks, connectors and plugins"), list.node];
-  return withDeadLetters(signal, { body }, {
+  return withDeadLetters(signal, { body, toggle }, {
     page: "bridges", about: "Messages that were skipped by ",
     retry: { operation: "retry_bridge_dead_letters" }, remove: { operation: "delete_bridge_dead_letters" },
   });

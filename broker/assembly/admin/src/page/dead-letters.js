@@ -24,7 +24,7 @@ const TEXT_LENGTH = 200;
 /**
  * Extends a page, so that `#PAGE/NAME/dead-letters` shows dead letters in its place.
  * @param {AbortSignal} signal
- * @param {{ body: unknown[], select?: (name: string) => void }} page
+ * @param {{ body: unknown[], select?: (name: string) => void, toggle?: (isShown: boolean) => void }} page
  * @param {Owner} owner
  */
 export function withDeadLetters(signal, page, owner) {
@@ -47,8 +47,11 @@ export function withDeadLetters(signal, page, owner) {
     body: [main, part],
     select(name = "", rest = "") {
       shown = rest === "dead-letters" ? name : "";
-      // The link that has led here is about to be hidden, and would take the focus with it.
-      if (main.hidden !== Boolean(shown)) document.querySelector("main")?.focus();
+      if (main.hidden !== Boolean(shown)) {
+        // The link that has led here is about to be hidden, and would take the focus with it.
+        document.querySelector("main")?.focus();
+        page.toggle?.(!shown);
+      }
       main.hidden = Boolean(shown);
       part.hidden = !shown;
       fill(about, shown && [owner.about, h("a", { href: link(owner.page, shown) }, shortened(shown))]);
