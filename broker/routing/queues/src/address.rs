@@ -81,6 +81,7 @@ impl Address {
             client_id: client_id.into(),
             filter: self.filter.clone(),
             tenant: self.tenant.clone(),
+            wants_expired: false,
         }
     }
 

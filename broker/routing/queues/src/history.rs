@@ -25,6 +25,7 @@ struct PartitionReader {
     end: u64,
     /// Reading also ends at the first message that was accepted at this time or later.
     end_ms: u64,
+    has_expired: bool,
 }
 
 impl HistoryReader {
@@ -62,6 +63,7 @@ impl HistoryReader {
                 next: opened.from,
                 end,
                 end_ms,
+                has_expired: opened.has_expired,
             });
         }
         Ok(HistoryReader(partitions))
@@ -72,6 +74,11 @@ impl HistoryReader {
         self.0
             .iter()
             .map(|partition| (partition.index, partition.next))
+    }
+
+    /// Returns whether all partitions send their [expired](Item::is_expired) messages.
+    pub fn includes_expired(&self) -> bool {
+        self.0.iter().all(|partition| partition.has_expired)
     }
 
     /// Returns whether a further message is known to exist.

@@ -41,6 +41,8 @@ pub struct Consumer {
     pub filter: Option<String>,
     /// [Tenant](crate::Address::tenant) whose messages the client gets, on all topics. Takes precedence over `filter`.
     pub tenant: Option<String>,
+    /// Whether the reader of a stream also gets [expired](Item::is_expired) messages, in order to count them.
+    pub wants_expired: bool,
 }
 
 /// Parsed filter of a [`Consumer`].
@@ -128,6 +130,8 @@ pub struct Opened {
     pub end: u64,
     /// Whether the reader gets only the last message of each topic up to `end`.
     pub has_last_values: bool,
+    /// Whether the host follows [`Consumer::wants_expired`], which release 0.5.0 ignores.
+    pub has_expired: bool,
 }
 
 impl Opened {
@@ -150,6 +154,13 @@ pub struct Item {
     pub number: u64,
     /// Number of times that the queue has delivered this message, including this delivery. 1 for the first attempt.
     pub deliveries: u32,
+}
+
+impl Item {
+    /// Returns whether the message is only sent because of [`Consumer::wants_expired`]. It then has no deliveries.
+    pub fn is_expired(&self) -> bool {
+        self.deliveries == 0
+    }
 }
 
 /// Returns the MQTT packet ID for a delivery from a queue. `number` is the [`Item::number`] that identifies the

@@ -213,11 +213,12 @@ impl Stream {
         let number = self.session().router().next_unique_id();
         let offers = peer.offers.clone();
         let matcher = TopicMatcher::new(&consumer);
+        let wants_expired = consumer.wants_expired;
         self.readers.borrow_mut().insert(number, (consumer, 0));
         tokio::select! {
             biased;
             () = offers.closed() => {}
-            Err(error) = self.replay(&mut peer, number, &matcher, cursor) => {
+            Err(error) = self.replay(&mut peer, number, &matcher, wants_expired, cursor) => {
                 let client_id = &*self.session().session().client_id;
                 if !self.session().has_ended() {
                     tracing::error!(client_id, %error, "cannot read a stream, retrying: check the disk");
@@ -234,6 +235,7 @@ impl Stream {
         peer: &mut Peer,
         number: u64,
         matcher: &TopicMatcher,
+        wants_expired: bool,
         cursor: Cursor,
     ) -> io::Result<()> {
         self.reader_added.notify_one();
@@ -244,6 +246,7 @@ impl Stream {
         peer.offer(FrameToConsumer::Opened(Opened {
             from: self.gaps.reader_offset_of_message(opened.from),
             end: self.gaps.reader_offset_of_message(opened.end),
+            has_expired: wants_expired,
             ..opened
         }));
         let mut selection = None;
@@ -290,7 +293,9 @@ impl Stream {
                 reservation = Some(Box::pin(self.reserve_memory(bytes)).await);
             }
             let selection = selection.as_ref().filter(|selection| next < selection.end);
-            let batch = self.read(next, matcher, selection, needed).await?;
+            let batch = self
+                .read(next, matcher, wants_expired, selection, needed)
+                .await?;
             debug_assert!(
                 batch.next <= self.committed.get() && (next < batch.next || batch.needed.is_some()),
                 "a reader must advance within the committed messages"
@@ -353,7 +358,8 @@ impl Stream {
                 .is_sorted_by(|one, other| one < other),
             "a reader gets each message once, in order"
         );
-        self.totals.borrow_mut().delivered += items.len() as u64;
+        let delivered = items.iter().filter(|item| !item.is_expired());
+        self.totals.borrow_mut().delivered += delivered.count() as u64;
         for item in &mut items {
             item.number = self.gaps.reader_offset_of_message(item.number);
         }
@@ -385,6 +391,7 @@ impl Stream {
                 end
             },
             has_last_values,
+            has_expired: false,
         })
     }
 
@@ -458,6 +465,7 @@ impl Stream {
         &self,
         next: u64,
         matcher: &TopicMatcher,
+        wants_expired: bool,
         selection: Option<&LastValuesSnapshot>,
         reserved: Option<usize>,
     ) -> io::Result<Batch> {
@@ -499,7 +507,7 @@ impl Stream {
         let mut found = 0;
         for (number, message) in part.messages() {
             if matcher.matches(message)
-                && !freshness.is_outdated(message)
+                && (wants_expired || !freshness.is_outdated(message))
                 && is_selected(number, message)
             {
                 let bytes = message.memory_bytes() + size_of::<Item>();
@@ -509,6 +517,7 @@ impl Stream {
                     break;
                 }
                 batch.bytes += bytes;
+                let is_expired = wants_expired && freshness.is_outdated(message);
                 let mut message = message.clone();
                 let feed = self.session();
                 feed.router()
@@ -516,7 +525,7 @@ impl Stream {
                 batch.items.push(Item {
                     message,
                     number,
-                    deliveries: 1,
+                    deliveries: u32::from(!is_expired),
                 });
             }
             found += 1;

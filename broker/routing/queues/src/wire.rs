@@ -27,6 +27,9 @@ const REMOTE_PUBLISHER: SessionId = SessionId::new(u16::MAX, 0);
 /// Kind of frame with [`Consumer::tenant`], followed by the consumer's request.
 const TENANT_REQUEST: u8 = 6;
 
+/// Last byte of a frame with [`Consumer::wants_expired`] or [`Opened::has_expired`]. Release 0.5.0 doesn't read that far.
+const WITH_EXPIRED: u8 = 1;
+
 /// Error for bytes that this release cannot decode as a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -75,6 +78,9 @@ impl Frame for (FeedId, Request) {
             }
         }
         put_bytes(out, self.0.client_id().as_bytes());
+        if matches!(&self.1, Request::Read(consumer, _) if consumer.wants_expired) {
+            out.put_u8(WITH_EXPIRED);
+        }
     }
 
     fn get(_: WallTime, input: &mut &[u8]) -> Result<Self, InvalidFrame> {
@@ -88,9 +94,10 @@ impl Frame for (FeedId, Request) {
                 client_id,
                 filter,
                 tenant,
+                wants_expired: false,
             })
         };
-        let request = match input.try_get_u8()? {
+        let mut request = match input.try_get_u8()? {
             1 => Request::Watch,
             2 => Request::Consume(consumer(input)?, input.try_get_u16()?),
             3 => {
@@ -105,6 +112,9 @@ impl Frame for (FeedId, Request) {
             _ => return Err(InvalidFrame),
         };
         let id = FeedId::from_client_id(get_text(input)?).ok_or(InvalidFrame)?;
+        if let Request::Read(consumer, _) = &mut request {
+            consumer.wants_expired = input.first() == Some(&WITH_EXPIRED);
+        }
         Ok((id, request))
     }
 }
@@ -122,6 +132,9 @@ impl Frame for FrameToConsumer {
                 out.put_u64(opened.from);
                 out.put_u64(opened.end);
                 out.put_u8(opened.has_last_values.into());
+                if opened.has_expired {
+                    out.put_u8(WITH_EXPIRED);
+                }
             }
             FrameToConsumer::Messages { items, next } => {
                 out.put_u8(3);
@@ -159,6 +172,7 @@ impl Frame for FrameToConsumer {
                 from: input.try_get_u64()?,
                 end: input.try_get_u64()?,
                 has_last_values: input.try_get_u8()? != 0,
+                has_expired: input.first() == Some(&WITH_EXPIRED),
             }),
             3 => {
                 let next = input.try_get_u64()?;

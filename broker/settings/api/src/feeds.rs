@@ -178,6 +178,10 @@ const MESSAGE_PARAMETERS: &[Parameter] = &[
         ParameterType::OneOf(&["json", "jsonl"]),
         "`jsonl` for JSON Lines: one message per line, with its whole payload. After a failure, the last line has only the field `error`",
     ),
+    Parameter::flag(
+        "summary",
+        "End JSON Lines with a line that counts the `messages`, and the `expired` ones that are still stored but were left out. `expired` is null if a node of 0.5.0 has the stream",
+    ),
 ];
 
 /// Dead letters to which a request applies. Set either `ids` or `all`.

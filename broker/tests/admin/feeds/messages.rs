@@ -140,6 +140,31 @@ fn pages_cut_payloads_and_json_lines_do_not() {
 }
 
 #[test]
+fn the_summary_of_an_export_counts_the_expired_messages_of_its_topics() {
+    let daemon = Daemon::with("");
+    declare(&daemon, "streams/log", json!({ "topics": ["s/#"] }));
+    // Expired messages only stay stored behind one that has not expired.
+    publish(&daemon, "s/a", &["first"]);
+    for topic in ["s/a", "s/b", "s/b"] {
+        let brief = json!({ "topic": topic, "payload": "brief", "qos": 1, "expiry_seconds": 1 });
+        succeed(&daemon, "POST", "publish", &brief);
+    }
+    publish(&daemon, "s/a", &["last"]);
+    let export = |query: &str| {
+        let path = format!("/api/v1/streams/log/messages?format=jsonl{query}");
+        let (_, _, body) = daemon.http_with("GET", &path, "", "");
+        let lines = body.lines().filter(|line| line.starts_with('{'));
+        Vec::from_iter(lines.map(crate::json))
+    };
+    WAIT.until("the expiry", || export("").len() == 2);
+    for (filter, messages, expired) in [("s/a", 2_usize, 1), ("s/b", 0, 2), ("%23", 2, 3)] {
+        let lines = export(&format!("&summary=true&filter={filter}"));
+        let summary = json!({ "expired": expired, "messages": messages });
+        assert_eq!(lines[messages..], [summary], "{filter}");
+    }
+}
+
+#[test]
 fn dead_letters_are_listed_sent_again_and_deleted() {
     let daemon = Daemon::with("");
     let mut worker = fill_dead_letters(&daemon, &["1", "2", "3"]);

@@ -174,10 +174,11 @@ async function declare(name, settings) {
 async function chartStoredValues(page, sensor) {
   const send = (payload) => sensor.publishAsync("tank/level", String(payload), { qos: 1 });
   await declare("older", { topics: ["tank/#"] });
+  // An expired message only stays stored behind one that has not expired.
+  await send(2);
   const brief = await mqtt.connectAsync(broker, { protocolVersion: 5 });
   await brief.publishAsync("tank/level", "1", { qos: 1, properties: { messageExpiryInterval: 1 } });
   await brief.endAsync();
-  await send(2);
   await declare("split", { topics: ["tank/#"], partitions: 4 });
   await Promise.all(Array.from({ length: 1200 }, (_, i) => send({ 333: -40, 777: 500, 1199: 99 }[i] ?? 20 + i % 3)));
   const showsValue = (value) => page.until("the value " + value, (value) => document.querySelector(".key b").textContent === value, value);
@@ -193,10 +194,13 @@ async function chartStoredValues(page, sensor) {
   }
   await page.shows("1,202 messages from the stream split.");
 
-  while ((await getJson(url + "api/v1/streams/older/messages?limit=1")).messages[0].payload === "1") await sleep(100);
-  await page.open(url + "#streams/older");
-  await page.click("button", "Export");
-  await page.shows("It has 1,203 messages. Left out: 1 expired message.");
+  while ((await getJson(url + "api/v1/streams/older/messages?limit=2")).messages[1].payload === "1") await sleep(100);
+  for (const [address, button] of [["#streams/older", ".feed button"], ["#topics/tank%2Flevel/older", ".stored:not([hidden]) button"]]) {
+    await page.call(() => document.querySelector("#notice").replaceChildren());
+    await page.open(url + address);
+    await page.click(button, "Export");
+    await page.shows("It has 1,203 messages. Left out: 1 expired message.");
+  }
 }
 
 async function main() {

@@ -11,6 +11,7 @@ use dunlin_api::parameter::{AFTER, FILTER};
 use dunlin_api::{Error, ErrorCode};
 use dunlin_queues::{Consumer, Cursor, FeedId, HistoryReader, Item, ManageError, Start, Starts};
 use serde::Serialize;
+use serde_json::json;
 use tokio::sync::mpsc::Sender;
 use tokio::time::Instant;
 
@@ -30,12 +31,14 @@ const PAGE_READ_TIME_LIMIT: Duration = Duration::from_secs(3);
 
 pub async fn messages(call: &Call) -> Answer<StreamMessages> {
     let id = feed_id_from_path(call)?;
-    let mut reader = open(call, &id).await?;
-    if call.text("format") == Some("jsonl") {
+    let is_export = call.text("format") == Some("jsonl");
+    let has_summary = is_export && call.flag("summary") == Some(true);
+    let mut reader = open(call, &id, has_summary).await?;
+    if is_export {
         let limit = call.number("limit").unwrap_or(usize::MAX);
         let caller = call.caller.clone();
         return Err(stream::lines(move |output| {
-            export(caller, id, reader, limit, output)
+            export(caller, id, reader, limit, has_summary, output)
         }));
     }
     let deadline = Instant::now() + PAGE_READ_TIME_LIMIT;
@@ -66,15 +69,22 @@ async fn export(
     caller: Caller,
     id: FeedId,
     mut reader: HistoryReader,
-    mut remaining: usize,
+    limit: usize,
+    mut has_summary: bool,
     output: Sender<Bytes>,
 ) {
+    let mut remaining = limit;
+    let mut expired = 0_u64;
     while remaining > 0 && !reader.has_ended() && !output.is_closed() {
         let mut lines = Vec::new();
         match read_own(&caller, &mut reader, remaining).await {
             Ok(batch) => {
-                remaining -= batch.len();
                 for (partition, item) in batch {
+                    if item.is_expired() {
+                        expired += 1;
+                        continue;
+                    }
+                    remaining -= 1;
                     let message = StreamMessage {
                         offset: item.number,
                         message: stored::with_full_payload(&caller, &item.message),
@@ -87,11 +97,18 @@ async fn export(
                 let error = format!("{id}: {error}");
                 write_line(&mut lines, &Error::new(ErrorCode::Unavailable, error));
                 remaining = 0;
+                has_summary = false;
             }
         }
         if !lines.is_empty() && output.send(lines.into()).await.is_err() {
             return;
         }
+    }
+    if has_summary {
+        let expired = reader.includes_expired().then_some(expired);
+        let summary = json!({ "expired": expired, "messages": limit - remaining });
+        // Sending fails if the caller has left.
+        let _ = output.send(format!("{summary}\n").into()).await;
     }
 }
 
@@ -106,7 +123,7 @@ async fn read_own(
     Ok(batch)
 }
 
-async fn open(call: &Call, id: &FeedId) -> Answer<HistoryReader> {
+async fn open(call: &Call, id: &FeedId, wants_expired: bool) -> Answer<HistoryReader> {
     // The route has checked the parameters.
     let parse = |name| call.text(name)?.parse::<Starts>().ok();
     let starts = parse("start").unwrap_or(Start::Earliest.into());
@@ -137,6 +154,7 @@ async fn open(call: &Call, id: &FeedId) -> Answer<HistoryReader> {
         // The operator may have given the stream other topics in the past.
         tenant: call.caller.tenant.clone().filter(|_| filter.is_none()),
         filter,
+        wants_expired,
     };
     let range = |partition| (start(partition), ends.cursor(partition, now_ms));
     let reader = HistoryReader::open(&call.admin.feeds.feeds, id, consumer, range).await;

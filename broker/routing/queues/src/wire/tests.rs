@@ -37,7 +37,7 @@ fn requests_keep_their_bytes() {
     let consumer = || Consumer {
         client_id: "c".into(),
         filter: Some("#".into()),
-        tenant: None,
+        ..Consumer::default()
     };
     let (epoch, offset) = (1, 2);
     let read = |cursor| Request::Read(consumer(), cursor);
@@ -89,6 +89,7 @@ fn offers_keep_their_bytes() {
         from: 2,
         end: 3,
         has_last_values: true,
+        has_expired: false,
     };
     for (offer, expected) in [
         (FrameToConsumer::Filters(vec!["a".into()]), r#"01 '["a"]"#),
@@ -166,12 +167,35 @@ fn a_request_starts_with_the_tenant_of_its_consumer() {
         client_id: "c".into(),
         filter: Some("f".into()),
         tenant: Some("t".into()),
+        wants_expired: false,
     };
     let request = (
         FeedId::new(FeedKind::Queue, "q").unwrap(),
         Request::Consume(consumer, 10),
     );
     check(&request, r#"06 't 02 '["c","f"] 000a '$queue.q"#);
+}
+
+#[test]
+fn a_last_byte_asks_for_expired_messages_and_confirms_them() {
+    let consumer = Consumer {
+        wants_expired: true,
+        ..Consumer::default()
+    };
+    let id = FeedId::new(FeedKind::Stream, "s").unwrap();
+    let zero = "0000000000000000";
+    check(
+        &(id, Request::Read(consumer, Cursor::Time(0))),
+        &format!(r#"03 '["",null] 00 {zero} {zero} '$stream.s 01"#),
+    );
+    let opened = Opened {
+        has_expired: true,
+        ..Opened::default()
+    };
+    check(
+        &FrameToConsumer::Opened(opened),
+        &format!("02 {zero} {zero} {zero} 00 01"),
+    );
 }
 
 /// Checks that a frame in arbitrary bytes has an encoding that can be read again.

@@ -26,7 +26,7 @@ static PARSING: Semaphore = Semaphore::const_new(1);
 
 pub async fn values(call: &Call) -> Answer<StoredValues> {
     let id = feed_id_from_path(call)?;
-    let mut reader = open(call, &id).await?;
+    let mut reader = open(call, &id, false).await?;
     let mut reduction = Reduction::new(call.limit());
     let mut found = StoredValues {
         field: call.text("field").map(Into::into),
