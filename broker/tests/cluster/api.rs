@@ -2,7 +2,7 @@
 
 use dunlin_codec::{Connect, Property, Qos, ReasonCode, Version};
 use dunlin_testkit::managed::{delete, request};
-use dunlin_testkit::{Daemon, Wait, properties};
+use dunlin_testkit::{Daemon, Events, Wait, properties};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -185,6 +185,33 @@ fn every_node_lists_and_disconnects_the_clients_of_all_nodes() {
     assert_eq!(seen["missing"], json!(["dunlin-2"]));
     assert_eq!(seen["nodes"][0]["this"], true);
     assert_eq!(seen["nodes"][1]["clients"], 1);
+}
+
+#[test]
+fn single_objects_and_traces_name_a_node_that_is_down() {
+    let mut nodes = three_nodes_with(&format!("{NAMES}{NO_FAILOVER}"));
+    let settings = json!({ "topics": ["t"] });
+    for path in ["queues/q", "streams/s"] {
+        assert_eq!(request(&nodes[0], "PUT", path, &settings).0, 200);
+    }
+    create_session(&nodes[0], "offline");
+    let _online = nodes[0].client("online");
+    let paths = ["queues/q", "streams/s", "client?id=offline"];
+    for path in paths {
+        assert_eq!(get(&nodes[0], path)["missing"], Value::Null, "{path}");
+    }
+    let mut trace = Events::open(&nodes[0], "trace?topic=t");
+
+    nodes[2].crash();
+    let down = json!(["dunlin-2"]);
+    for path in paths {
+        Wait::seconds(30).until(path, || get(&nodes[0], path)["missing"] == down);
+    }
+    assert_eq!(get(&nodes[0], "client?id=online")["missing"], Value::Null);
+    assert_eq!(nodes[0].http("GET", "/api/v1/client?id=nobody", "").0, 502);
+    assert_eq!(trace.next("missing")["missing"], down);
+    nodes[2].start_again();
+    assert_eq!(trace.next("missing")["missing"], json!([]));
 }
 
 #[test]

@@ -343,6 +343,9 @@ responses! {
         pub subscriptions: Vec<String>,
         /// Subscriptions with their options.
         pub subscription_details: Vec<SubscriptionDetails>,
+    } optional {
+        /// Nodes that didn't reply, if the client seems offline. It may be connected to one of them.
+        pub missing: Option<Vec<String>>,
     }
 
     /// Details of a client as nodes send them to each other.
@@ -448,6 +451,7 @@ impl From<NodeClientDetails> for ClientDetails {
             session: details.session,
             subscriptions: details.subscriptions.iter().map(as_subscribed).collect(),
             subscription_details: details.subscriptions,
+            missing: None,
         }
     }
 }

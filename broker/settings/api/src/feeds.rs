@@ -291,6 +291,8 @@ responses! {
         pub partitions: Option<Vec<Partition>>,
         /// Share of `max_bytes` that each partition has, if there are several.
         pub partition_bytes: Option<u64> => first_known,
+        /// Nodes that didn't reply, if any. Lists name them once for all entries instead.
+        pub missing: Option<Vec<String>>,
     }
 
     /// Partition of a queue or stream.

@@ -171,6 +171,9 @@ pub enum TraceEvent {
     /// Packets were left out, because the stream is read too slowly.
     #[schemars(title = "MissedEvent")]
     Missed(Missed),
+    /// A node has stopped replying, or replies again.
+    #[schemars(title = "MissingEvent")]
+    Missing(MissingNodes),
 }
 
 responses! {
@@ -178,6 +181,12 @@ responses! {
     pub struct Missed {
         /// Number of packets.
         pub packets: u64,
+    }
+
+    /// Nodes whose packets a trace lacks from now on.
+    pub struct MissingNodes {
+        /// Nodes that don't reply; empty when all are back.
+        pub missing: Vec<String>,
     }
 
     /// Payload of a message, or its start.

@@ -32,8 +32,13 @@ pub fn merge_details(answers: NodeReplies) -> Answer<ClientDetails> {
     let found = answers.replies.iter().filter_map(NodeReply::parse);
     let found = found.map(|details: NodeClientDetails| ClientDetails::from(details));
     // Several nodes can have a session for the same bridge. The connected one belongs to the node that runs it.
-    let best = found.min_by_key(|details| !details.session.client.connected);
-    best.ok_or_else(|| answers.first_success())
+    let Some(mut best) = found.min_by_key(|details| !details.session.client.connected) else {
+        return Err(answers.first_success());
+    };
+    if !best.session.client.connected {
+        best.missing = answers.unanswered();
+    }
+    Ok(best)
 }
 
 /// Refuses the client IDs under which declared queues and streams keep their messages.

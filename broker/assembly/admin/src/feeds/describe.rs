@@ -103,6 +103,7 @@ fn summary(admin: &Admin, known: &KnownFeed) -> Summary {
             .id
             .partition_index()
             .map(|index| vec![partition(admin, known, index)]),
+        missing: None,
     }
 }
 

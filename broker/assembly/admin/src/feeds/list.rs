@@ -118,6 +118,9 @@ pub fn merge_streams(replies: NodeReplies) -> Answer<Streams> {
 
 pub fn merge_one<T: Described + DeserializeOwned>(replies: NodeReplies) -> Answer<T> {
     let all = replies.replies.iter().filter_map(NodeReply::parse);
-    let best = merge::by_name(all).pop();
-    best.ok_or_else(|| replies.first_success())
+    let Some(mut best) = merge::by_name::<T>(all).pop() else {
+        return Err(replies.first_success());
+    };
+    best.summary().missing = replies.unanswered();
+    Ok(best)
 }

@@ -1,6 +1,8 @@
 //! `trace`: streams the packets of a client, or the messages of a topic.
 
-use dunlin_api::messages::{Missed, Packet, TRACE, TraceEvent};
+use std::collections::BTreeSet;
+
+use dunlin_api::messages::{Missed, MissingNodes, Packet, TRACE, TraceEvent};
 use dunlin_connection::{Trace, TraceFilter, TracedPacket};
 use dunlin_time::ClockReading;
 
@@ -8,7 +10,7 @@ use super::payload::payload_preview;
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
 use crate::http::stream::{self, Sender, Stream};
-use crate::peers::events;
+use crate::peers::events::{self, Received};
 use crate::peers::request::NodeRequest;
 use crate::tenant_scope;
 
@@ -39,10 +41,24 @@ pub async fn trace(call: &Call) -> Answer<Stream<TraceEvent>> {
         if is_single_node {
             return send_packets(trace, clock, is_for_tenant, &sender).await;
         }
-        let mut remote_events = events::subscribe(question, &cluster).await;
+        let mut remote_events = events::subscribe::<TraceEvent>(question, &cluster).await;
         let remote_packets = async {
-            while let Some((_, event)) = remote_events.recv().await {
-                sender.send(&event).await;
+            let mut lost = BTreeSet::<String>::new();
+            while let Some((node, received)) = remote_events.recv().await {
+                let has_changed = match received {
+                    Received::Event(event) => {
+                        sender.send(&event).await;
+                        continue;
+                    }
+                    Received::Opened => lost.remove(&node),
+                    Received::Lost => lost.insert(node),
+                };
+                if has_changed {
+                    let missing = lost.iter().cloned().collect();
+                    sender
+                        .send(&TraceEvent::Missing(MissingNodes { missing }))
+                        .await;
+                }
             }
         };
         tokio::join!(

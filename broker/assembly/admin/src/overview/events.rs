@@ -15,7 +15,7 @@ use crate::context::Admin;
 use crate::http::guard::Caller;
 use crate::http::reply::Answer;
 use crate::http::stream::{self, Sender, Stream};
-use crate::peers::events;
+use crate::peers::events::{self, Received};
 use crate::peers::replies::NodeReplies;
 use crate::peers::request::NodeRequest;
 
@@ -84,9 +84,10 @@ impl Reader {
                     Err(RecvError::Closed) => return,
                 },
                 Some((node, event)) = others => match event {
-                    BrokerEvent::Figures(sample) => drop(self.figures.insert(node, (Instant::now(), sample))),
-                    BrokerEvent::Drop(_) => sender.send(&event).await,
-                    BrokerEvent::Overview(_) => {}
+                    Received::Event(BrokerEvent::Figures(sample)) => drop(self.figures.insert(node, (Instant::now(), sample))),
+                    Received::Event(event @ BrokerEvent::Drop(_)) => sender.send(&event).await,
+                    // The next overview names the nodes that are missing.
+                    Received::Event(BrokerEvent::Overview(_)) | Received::Opened | Received::Lost => {}
                 },
             }
         }

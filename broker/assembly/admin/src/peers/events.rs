@@ -19,12 +19,21 @@ const EVENT_MAX: usize = 1024 * 1024;
 /// Maximum number of events from other nodes that wait to be read.
 const MAX_BUFFERED: usize = 256;
 
+/// News from the event stream of another node.
+#[derive(Debug)]
+pub enum Received<E> {
+    Opened,
+    Event(E),
+    /// The stream has ended, or could not be opened. Not reported for a failover instance, which ends with its work.
+    Lost,
+}
+
 /// Sends a request for an event stream to all other nodes. The returned receiver gets the events of all of them, each
 /// with the name of its node. Dropping it closes the streams.
 pub async fn subscribe<E: DeserializeOwned + 'static>(
     request: NodeRequest,
     cluster: &Cluster,
-) -> mpsc::Receiver<(String, E)> {
+) -> mpsc::Receiver<(String, Received<E>)> {
     let (sender, receiver) = mpsc::channel(MAX_BUFFERED);
     for member in cluster.other_members().await {
         let (request, cluster, sender) = (request.clone(), cluster.clone(), sender.clone());
@@ -33,6 +42,9 @@ pub async fn subscribe<E: DeserializeOwned + 'static>(
                 loop {
                     if let Err(error) = read_events(&request, &cluster, &member, &sender).await {
                         tracing::debug!(node = member.name, %error, "event stream of node failed, reconnecting");
+                    }
+                    if !member.is_failover_instance {
+                        let _ = sender.send((member.name.clone(), Received::Lost)).await;
                     }
                     sleep(RECONNECT_INTERVAL).await;
                 }
@@ -50,9 +62,11 @@ async fn read_events<E: DeserializeOwned>(
     request: &NodeRequest,
     cluster: &Cluster,
     member: &Member,
-    to: &mpsc::Sender<(String, E)>,
+    to: &mpsc::Sender<(String, Received<E>)>,
 ) -> Result<(), BoxError> {
     let mut body = request.open(cluster, member).await?;
+    // Sending fails if the receiver was dropped. This task then ends too.
+    let _ = to.send((member.name.clone(), Received::Opened)).await;
     let mut received = Vec::new();
     while let Some(frame) = body.frame().await {
         let Ok(bytes) = frame?.into_data() else {
@@ -62,8 +76,7 @@ async fn read_events<E: DeserializeOwned>(
         while let Some(end) = received.windows(2).position(|two| two == b"\n\n") {
             let event: Vec<u8> = received.drain(..end + 2).collect();
             if let Some(event) = parse(event.trim_ascii_end()) {
-                // Sending fails if the receiver was dropped. This task then ends too.
-                let _ = to.send((member.name.clone(), event)).await;
+                let _ = to.send((member.name.clone(), Received::Event(event))).await;
             }
         }
         if received.len() > EVENT_MAX {

@@ -88,6 +88,17 @@ impl NodeReplies {
         Ok(self)
     }
 
+    /// Returns the sorted names of the nodes that haven't said whether they have an object, if there are any.
+    pub fn unanswered(&self) -> Option<Vec<String>> {
+        let replies = self.replies.iter();
+        let failed =
+            replies.filter(|it| !it.status.is_success() && it.status != StatusCode::NOT_FOUND);
+        let mut nodes = self.missing.clone();
+        nodes.extend(failed.map(|reply| reply.node.clone()));
+        nodes.sort();
+        (!nodes.is_empty()).then_some(nodes)
+    }
+
     /// Like [`parts_or_missing`](Self::parts_or_missing), but needs the body of this node.
     ///
     /// # Errors

@@ -169,9 +169,12 @@ impl NodeRequest {
     /// Sends the request to one node, and returns the body of the response while it is still being received.
     ///
     /// # Errors
-    /// The node doesn't reply.
+    /// The node doesn't reply, or replies with an error.
     pub async fn open(&self, cluster: &Cluster, member: &Member) -> Result<Incoming, BoxError> {
         let response = timeout(REPLY_TIMEOUT, self.send(cluster, member)).await??;
+        if !response.status().is_success() {
+            return Err(response.status().to_string().into());
+        }
         Ok(response.into_body())
     }
 

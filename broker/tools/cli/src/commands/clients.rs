@@ -243,7 +243,8 @@ pub fn details(options: &ApiOptions, client_id: &str) -> Result<()> {
         );
         out += &format!("\nprevious disconnect: {cause}, {at}");
     }
-    print(&(out.trim_end().to_owned() + "\n"))
+    let missing = missing_nodes("response", &details.missing.unwrap_or_default());
+    print(&format!("{}\n{missing}", out.trim_end()))
 }
 
 /// Returns the field of the API for a column, and whether it is sorted in descending order by default.

@@ -2,7 +2,7 @@
 
 use dunlin_api::ApiRequest;
 use dunlin_api::explain::{EXPLAIN, Explanation};
-use dunlin_api::messages::{Missed, Packet, Payload, TRACE, TraceEvent};
+use dunlin_api::messages::{Missed, MissingNodes, Packet, Payload, TRACE, TraceEvent};
 use dunlin_api::operation::Events;
 use dunlin_text::printable::printable;
 use dunlin_text::timestamps::time_of_day;
@@ -76,6 +76,12 @@ pub fn trace(options: &ApiOptions, target: &TraceTarget) -> Result<()> {
         TraceEvent::Packet(packet) => print(&describe_packet(*packet)),
         TraceEvent::Missed(Missed { packets }) => {
             print(&format!("{packets} packets skipped, output too slow\n"))
+        }
+        TraceEvent::Missing(MissingNodes { missing }) if missing.is_empty() => {
+            print("All nodes respond again.\n")
+        }
+        TraceEvent::Missing(MissingNodes { missing }) => {
+            print(&missing_nodes("response", &missing))
         }
     })
 }

@@ -153,7 +153,8 @@ fn describe_queue(mut queue: Queue) -> String {
     let figures = figures.map(|(name, number)| (name, cell(number)));
     let workers = format_items_or(WORKER_COLUMNS, &queue.workers, "No workers are connected.");
     let details = common::details(&queue.summary, &figures, &queue.definition);
-    format!("{details}\n{workers}")
+    let missing = missing_nodes("response", &queue.summary.missing.unwrap_or_default());
+    format!("{details}\n{workers}{missing}")
 }
 
 fn state_cell(queue: &Queue) -> String {

@@ -146,5 +146,6 @@ fn describe_stream(stream: Stream) -> String {
     }
     let readers = format_items_or(READER_COLUMNS, &stream.readers, "No readers are connected.");
     let details = common::details(&stream.summary, &figures, &stream.definition);
-    format!("{details}\n{readers}")
+    let missing = missing_nodes("response", &stream.summary.missing.unwrap_or_default());
+    format!("{details}\n{readers}{missing}")
 }
