@@ -209,7 +209,8 @@ fn combination_failure(history: &SettingsHistory, base: u64, error: CombineError
     {
         let author = revision.by.as_deref().unwrap_or("an operator");
         for change in &revision.changes {
-            let rest = change.strip_prefix(&key);
+            let subject = change.strip_prefix("order of ").unwrap_or(change);
+            let rest = subject.strip_prefix(&key);
             if rest.is_some_and(|rest| rest.starts_with(['.', ':'])) {
                 text += &format!("\nversion {} by {author}: {change}", revision.version);
             }

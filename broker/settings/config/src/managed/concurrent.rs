@@ -1,6 +1,6 @@
 //! Combines two changes that have started from the same settings.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde_json::{Map, Value as Json};
 
@@ -12,7 +12,8 @@ use crate::schema::diagnostic::Diagnostic;
 /// Reason why two changes cannot be combined.
 #[derive(Debug, PartialEq, Eq)]
 pub enum CombineError {
-    /// Both have changed the same value or list entry in the object with this key.
+    /// Both have changed the same value or list entry in the object with this key, or they need different orders of the
+    /// list with this key.
     Conflict(SettingKey),
     /// The result exceeds a limit.
     TooLarge(Diagnostic),
@@ -28,13 +29,21 @@ impl ManagedSettings {
             return Ok(edited.clone());
         }
         let versions = [base, edited, self].map(Self::index);
-        let mut objects = Vec::new();
+        let mut objects: Vec<(SettingKey, Json)> = Vec::new();
         for key in self.keys_with_those_of(edited) {
             let [base, edited, current] = versions.each_ref().map(|version| version.get(&key));
             match combine(base, edited, current) {
                 Ok(value) => objects.extend(value.map(|value| (key, value))),
                 Err(Conflict) => return Err(CombineError::Conflict(key)),
             }
+        }
+        let list = SettingKey::plain("plugins");
+        let (plugins, mut objects): (Vec<_>, Vec<_>) = objects
+            .into_iter()
+            .partition(|(key, _)| key.is_within(&list));
+        match combine_orders(plugins, [base, edited, self]) {
+            Ok(plugins) => objects.extend(plugins),
+            Err(Conflict) => return Err(CombineError::Conflict(list)),
         }
         let combined = Json::from(Self::from_objects(objects));
         combined.try_into().map_err(CombineError::TooLarge)
@@ -56,6 +65,52 @@ impl ManagedSettings {
 }
 
 struct Conflict;
+
+/// Index of an object in the base, the edited and the current settings.
+type Places = [Option<usize>; 3];
+
+/// Sorts objects so that each pair has the order that the edited and the current settings give it. Pairs that neither has
+/// keep their order, if possible.
+fn combine_orders(
+    objects: Vec<(SettingKey, Json)>,
+    versions: [&ManagedSettings; 3],
+) -> Result<Vec<(SettingKey, Json)>, Conflict> {
+    let indices = versions.map(|version| {
+        let objects = version.objects().into_iter().enumerate();
+        BTreeMap::from_iter(objects.map(|(index, (key, _))| (key, index)))
+    });
+    let places_of = |key: &SettingKey| indices.each_ref().map(|version| version.get(key).copied());
+    let all = Vec::from_iter(objects.iter().map(|(key, _)| places_of(key)));
+    let mut waiting = Vec::new();
+    for (object, &places) in objects.into_iter().zip(&all) {
+        let predecessors = all.iter().filter(|&&other| must_precede(other, places));
+        waiting.push((predecessors.count(), places, object));
+    }
+    let mut sorted = Vec::new();
+    while !waiting.is_empty() {
+        let next = waiting
+            .iter()
+            .position(|(predecessors, ..)| *predecessors == 0);
+        let (_, places, object) = waiting.remove(next.ok_or(Conflict)?);
+        for (predecessors, other, _) in &mut waiting {
+            if must_precede(places, *other) {
+                *predecessors -= 1;
+            }
+        }
+        sorted.push(object);
+    }
+    Ok(sorted)
+}
+
+fn must_precede(one: Places, other: Places) -> bool {
+    let precedes_in = |version: usize| Some(one[version]? < other[version]?);
+    let [base, edited, current] = [0, 1, 2].map(precedes_in);
+    if base == Some(true) {
+        edited != Some(false) && current != Some(false)
+    } else {
+        edited == Some(true) || current == Some(true)
+    }
+}
 
 fn combine(
     base: Option<&Json>,
@@ -231,13 +286,48 @@ mod tests {
         assert_eq!(found, Ok(plugin(json!([1, 2]))));
     }
 
+    fn plugins(names: &str) -> Json {
+        let entries = names.split(' ').map(|name| json!({ "name": name }));
+        json!({ "plugins": Vec::from_iter(entries) })
+    }
+
     #[test]
     fn a_restored_plugin_gets_its_place_back() {
-        let plugins = |names: &str| {
-            let entries = names.split(' ').map(|name| json!({ "name": name }));
-            json!({ "plugins": Vec::from_iter(entries) })
-        };
         let found = combined(["b", "a b", "b c"].map(plugins));
         assert_eq!(found, Ok(plugins("a b c")));
+    }
+
+    #[test]
+    fn a_new_order_of_plugins_is_kept() {
+        for [base, one, other, both] in [
+            ["a b", "b a", "a b c", "b a c"],
+            ["a b", "b a", "c a b", "c b a"],
+            ["a b c", "c b a", "a c", "c a"],
+            ["a b c d", "b a c d", "a b d c", "b a d c"],
+            ["a b", "b a", "b a", "b a"],
+        ] {
+            for versions in [[base, one, other], [base, other, one]] {
+                let found = combined(versions.map(plugins));
+                assert_eq!(found, Ok(plugins(both)), "{versions:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn orders_of_plugins_that_exclude_each_other_conflict() {
+        for [base, one, other] in [
+            ["a b c", "b a c", "a c b"],
+            ["a b", "b a", "a c b"],
+            ["a", "a b", "b a"],
+        ] {
+            for versions in [[base, one, other], [base, other, one]] {
+                let conflict = CombineError::Conflict(SettingKey::plain("plugins"));
+                assert_eq!(
+                    combined(versions.map(plugins)),
+                    Err(conflict),
+                    "{versions:?}"
+                );
+            }
+        }
     }
 }
