@@ -147,7 +147,10 @@ async function writeRule(page, sensor) {
   await set(page, { "plugins.rules.config.rules.1": { filter: "broken", topic: "out/{payload.id}" } });
   await sensor.publishAsync("broken", "{}", { qos: 1 });
   await page.shows(/rules: 1 of \d+ results? failed/);
-  await page.shows("out/{payload.id}");
+  await page.until("the failure in the row of its rule", () => {
+    const [working, broken] = [...document.querySelectorAll(".rules [data-row]")].map((row) => row.textContent);
+    return !working.includes("failed") && /out\/\{payload\.id\}.*1 result failed/.test(broken);
+  });
   await page.click("[aria-label='Delete rule 1 of rules']");
   await page.until("only the deleted rule", () => /^(?![^]*broken)[^]*sensors/.test(document.querySelector("dialog .differences").innerText));
   await apply(page);

@@ -75,6 +75,9 @@ pub fn publish_rule_results(
 impl LastFailureLogTimeByRule {
     fn report(&mut self, index: usize, topic: &str, error: &str) {
         metrics::add("failed", 1);
+        // The number of names is limited, and those of many failing rules must leave room for this one.
+        metrics::add("derived", 0);
+        metrics::add(&format!("failed_rule_{index}"), 1);
         let now = clock::monotonic();
         if self
             .0

@@ -166,5 +166,7 @@ fn unsuitable_payloads_are_counted_by_the_filter_and_fail_the_map() {
         );
     }
     assert_eq!((mock::counter("failed"), mock::lines().len()), (3, 1));
+    let by_rule = ["failed_rule_0", "failed_rule_2"].map(mock::counter);
+    assert_eq!(by_rule, [0, 3]);
     assert_eq!(mock::published(), []);
 }

@@ -19,41 +19,54 @@ const NEW_PLUGIN = { path: "builtin:rules", grants: { broker: true }, limits: { 
 
 /** @param {AbortSignal} signal */
 export function rules(signal) {
-  const add = h("span"), failures = view(signal, { seconds: 5, question: () => "plugins", show: showFailures });
+  const add = h("span"), list = view(signal, { seconds: 5, question: () => "settings", show });
+  const failures = view(signal, { seconds: 5, question: () => "plugins", show: showFailures });
+  /** @type {LoadedPlugin[]} */
+  let loaded = [];
+  /** @param {{ plugins: LoadedPlugin[] }} answer */
+  function showFailures({ plugins }) {
+    loaded = plugins;
+    list.draw();
+    return plugins.map(failuresOfPlugin);
+  }
   /** @param {Settings} settings */
   function show(settings) {
     const all = settings.objects.filter((object) => object.rules);
     fill(add, action({ ...changing(settings), operation: "update_settings", label: "Add rule", look: "main", ask: () => addRule(settings) }));
-    return [all.map((plugin) => section(settings, plugin)), obstacle(settings),
+    return [all.map((plugin) => section(settings, plugin, loaded)), obstacle(settings),
       !all.length && h("p.nothing", "No rules yet. A rule can raise an alert above a threshold, convert a payload, or split an array.")];
   }
-  return { body: [heading("Rules", "Messages that the broker derives from published ones", add), failures.node,
-    view(signal, { seconds: 5, question: () => "settings", show }).node] };
+  return { body: [heading("Rules", "Messages that the broker derives from published ones", add), failures.node, list.node] };
 }
 
 /** Returns the icon and the state of a plugin that has failed to derive messages. @param {LoadedPlugin} plugin */
 export const failedResults = ({ class: kind, values: { failed = 0, derived = 0 } }) =>
   (kind === "filter" && failed > 0 ? [derived ? "warn" : "bad", `${count(failed)} of ${some(failed + derived, "result")} failed`] : null);
 
-/** @param {{ plugins: LoadedPlugin[] }} loaded */
-const showFailures = ({ plugins }) => plugins.map((plugin) => {
+/** @param {LoadedPlugin} plugin */
+function failuresOfPlugin(plugin) {
   const [shape, state] = failedResults(plugin) ?? [];
   return state && h("p", icon(shape), h("b", plugin.name), `: ${state} on ${plugin.node}. See its log.`);
-});
+}
+
+/** @param {LoadedPlugin[]} copies The rule's plugin on each node. @param {number} index */
+const failuresOfRule = (copies, index) => copies.map(({ node, values: { [`failed_rule_${index}`]: failed } }) =>
+  failed > 0 && h("p", icon("warn"), `${some(failed, "result")} failed on ${node}. See rules[${index}] in its log.`));
 
 /** Returns the keys of the remote systems whose `map` is a plugin. @param {Settings} settings @param {SettingsObject} plugin */
 const mappedSystems = ({ objects }, plugin) => objects.filter(({ value }) => value?.map === plugin.value.name).map(({ key }) => key);
 
-/** @param {Settings} settings @param {SettingsObject} plugin */
-function section(settings, plugin) {
-  const systems = mappedSystems(settings, plugin);
+/** @param {Settings} settings @param {SettingsObject} plugin @param {LoadedPlugin[]} loaded */
+function section(settings, plugin, loaded) {
+  const systems = mappedSystems(settings, plugin), copies = loaded.filter(({ name }) => name === plugin.value.name && !plugin.ignored);
   const rows = (plugin.rules ?? []).map((rule, index) => {
     const key = `${plugin.key}.config.rules.${index}`, target = `rule ${index + 1} of ${plugin.value.name}`;
     const conditions = (rule.when ?? []).map(({ at, is, value_text: value }) => [at, is, value].join(" ").trim());
     return h("tr", { "data-row": "", tabindex: -1 },
       h("td.topic", h("code", topicText(String(rule.filter))), rule.direction && h("small", ` (${rule.direction})`),
         rule.split && h("p", "for each of ", h("code", rule.split)), conditions.map((text, at) => h("p", at ? "and " : "if ", h("code", text)))),
-      h("td.topic", h("code", "→ ", topicText(String(rule.topic))), rule.retain && h("small", " (retained)"), h("p", h("code", rule.payload))),
+      h("td.topic", h("code", "→ ", topicText(String(rule.topic))), rule.retain && h("small", " (retained)"), h("p", h("code", rule.payload)),
+        failuresOfRule(copies, index)),
       h("td.actions", editAndDelete(key, { ...changing(settings, plugin.managed), target, ask: () => editRule(key, rule) })));
   });
   return h("section.rules", { "data-id": `${plugin.managed}/${plugin.key}` }, h("h2", plugin.key),
