@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::file_watch::{FileWatch, until_valid};
 use crate::housekeeping;
 use crate::parent::Parent;
-use crate::reload::{Trigger, apply_managed_settings, reload, reload_plugins};
+use crate::reload::{Trigger, apply_managed_settings, reload, reload_plugin};
 use crate::shutdown::shut_down;
 
 /// Time after which managed settings that could not be applied are tried again.
@@ -26,8 +26,8 @@ const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 enum Event {
     /// Reload the configuration.
     Reload(Trigger),
-    /// Load the marked plugins again.
-    ReloadPlugins(ReloadReply),
+    /// Load the plugin with this name again.
+    ReloadPlugin(String, ReloadReply),
     /// Apply the newest managed settings.
     SettingsChanged,
     /// Shut down the broker.
@@ -99,8 +99,8 @@ pub async fn run(
                 }
                 is_invalid = !is_accepted && !was_valid;
             }
-            Event::ReloadPlugins(reply) => tokio::select! {
-                () = reload_plugins(&mut broker, reply) => {}
+            Event::ReloadPlugin(name, reply) => tokio::select! {
+                () = reload_plugin(&broker, &name, reply) => {}
                 () = signals.wait_for_stop() => break Ok(()),
             },
             Event::SettingsChanged => {
@@ -175,7 +175,7 @@ async fn next_event(
         Some(()) = failback => Event::Stop,
         Some(request) = broker.reloads.recv() => match request {
             ReloadRequest::Configuration(reply) => Event::Reload(Trigger::Request(reply)),
-            ReloadRequest::Plugins(reply) => Event::ReloadPlugins(reply),
+            ReloadRequest::Plugin(name, reply) => Event::ReloadPlugin(name, reply),
         },
         never = housekeeping::watch_memory(router, config, restored, dispatch) => match never {},
         () = Bridges::wait_for_restart(bridges) => Event::Reload(Trigger::Internal),

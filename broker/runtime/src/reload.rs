@@ -7,6 +7,7 @@ use dunlin_config::{AcceptedConfig, LoadedConfig};
 use dunlin_listeners::load_admin_tls;
 use dunlin_managed::catalog::leftovers;
 use dunlin_managed::feeds::wait_for_feeds;
+use dunlin_os::blocking::in_background;
 use dunlin_preflight::load_referenced_files;
 use dunlin_process::logging::LogHandle;
 use dunlin_reconciler::{ReviewCompletion, partitions};
@@ -103,11 +104,10 @@ pub async fn apply_managed_settings(broker: &mut Broker) {
     }
 }
 
-/// Loads the marked plugins again, with the configuration that is in effect. Replies when they apply to all sessions.
-pub async fn reload_plugins(broker: &mut Broker, reply: ReloadReply) {
-    let local = broker.loaded.local().clone();
-    let settings = broker.loaded.managed.clone();
-    let outcome = switch_to(broker, &local, &settings).await;
+/// Loads a marked plugin again. Replies when it applies to all sessions.
+pub async fn reload_plugin(broker: &Broker, name: &str, reply: ReloadReply) {
+    let outcome = replace_plugin(broker, name).await;
+    let outcome = outcome.map(|()| Reloaded::default());
     let outcome = outcome.map_err(|error| ReloadError::Refused(error.to_string()));
     let review = broker.admin.listeners.borrow().access_change_completion();
     spawn_local(async move {
@@ -115,6 +115,42 @@ pub async fn reload_plugins(broker: &mut Broker, reply: ReloadReply) {
         // Sending fails if the requester has disconnected.
         let _ = reply.send(outcome);
     });
+}
+
+/// Puts the files of one plugin into effect. Users, access rules, listeners and other plugins stay as they were loaded.
+async fn replace_plugin(broker: &Broker, name: &str) -> Result<(), Error> {
+    let admin = &broker.admin;
+    let config = &broker.loaded.config;
+    let configure_instances = broker
+        .failover
+        .as_ref()
+        .map(|failover| failover.stage_plugin(config, name));
+    let load = {
+        let running = admin.listeners.borrow().plugins().clone();
+        let config = config.clone();
+        let name = name.to_owned();
+        move || running.load_one(&config, &name)
+    };
+    let plugins = in_background(load).await?;
+    let starting = {
+        let mut listeners = admin.listeners.borrow_mut();
+        let prepared = dunlin_bridge_runner::prepare(
+            config,
+            &plugins,
+            listeners.files(),
+            listeners.generation() + 1,
+            Some(&admin.router),
+        )?;
+        listeners.replace_plugins(config, plugins)?;
+        let mut bridges = admin.bridges.borrow_mut();
+        bridges.apply(config, listeners.plugins(), prepared)
+    };
+    if let Some(configure) = configure_instances {
+        configure();
+    }
+    admin.cluster.publish_file_digests(&broker.loaded);
+    starting.wait_until_subscribed().await;
+    Ok(())
 }
 
 /// Puts a configuration into effect, together with managed settings.

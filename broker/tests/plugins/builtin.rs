@@ -8,7 +8,7 @@ use dunlin_testkit::{Daemon, LISTENER, binary};
 use rustix::process::Signal;
 
 use crate::tool::dunlin;
-use crate::{RULES, acl, outcome};
+use crate::{RULES, acl, dist, outcome};
 
 fn builtin(name: &str, more: &str) -> String {
     format!("{LISTENER}[[plugins]]\nname = \"acl-pattern\"\npath = \"builtin:{name}\"\n{more}\n")
@@ -110,4 +110,31 @@ fn reloading_a_plugin_ignores_the_configuration_file_and_keeps_the_counters() {
     let (status, body) = daemon.http("POST", "/api/v1/plugins/acl-pattern/reload", "");
     assert_eq!(status, 204, "{body}");
     assert!(calls() >= before);
+}
+
+#[test]
+fn reloading_a_plugin_reads_only_its_own_files() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = |name: &str| directory.path().join(name);
+    std::fs::write(file("acl"), "topic readwrite #\n").expect("a file");
+    std::fs::write(file("passwords"), "").expect("a file");
+    std::fs::copy(dist("acl-pattern"), file("other.wasm")).expect("a copy");
+    let configuration = format!(
+        "access = {{ acl_file = 'acl', password_file = 'passwords', allow_anonymous = true }}\n\
+         {}[[plugins]]\nname = 'other'\npath = 'other.wasm'\n{RULES}\n",
+        acl(RULES)
+    );
+    let daemon = Daemon::prepared(directory, &configuration);
+    let reload = |name: &str| daemon.http("POST", &format!("/api/v1/plugins/{name}/reload"), "");
+    // The broken files come first, so that the broker refuses the reload that it starts by itself.
+    std::fs::remove_file(daemon.file("passwords")).expect("removed");
+    daemon.write("other.wasm", "unfinished");
+    daemon.write("acl", "topic deny #\n");
+
+    let (status, body) = reload("other");
+    assert_eq!(status, 422, "{body}");
+    let (status, body) = reload("acl-pattern");
+    assert_eq!(status, 204, "{body}");
+    let published = outcome(&mut daemon.client("pump"), "devices/pump/flow");
+    assert_eq!(published, ReasonCode::NoMatchingSubscribers);
 }

@@ -290,6 +290,10 @@ impl Failover {
         || ()
     }
 
+    pub fn stage_plugin(&self, _: &Config, _: &str) -> impl FnOnce() + use<> {
+        || ()
+    }
+
     pub fn use_tables_of_parent(&self, _: ParentTables) {}
 
     pub fn takeover_obstacle(&self) -> Option<String> {

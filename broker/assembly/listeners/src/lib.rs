@@ -94,6 +94,11 @@ impl Listeners {
         &self.plugins
     }
 
+    /// Returns the password and ACL files that are in effect.
+    pub fn files(&self) -> &AccessFiles {
+        &self.files
+    }
+
     /// Returns the number of configurations applied so far.
     pub fn generation(&self) -> u32 {
         self.generation

@@ -122,10 +122,68 @@ impl Listeners {
         let opened = self.replace_running(staged)?;
         plugins.keep_counts_of(&self.plugins);
         (self.plugins, self.files) = (plugins, files);
-        self.update_access_of_removed_listeners(config);
         self.update_revocation_lists();
         Presence(&self.shared.router).set_enabled(config.presence.enabled);
         Presence(&self.shared.router).set_lifetime(config.presence.lifetime);
+        self.enforce_access(config, contexts, needs_review);
+        opened.iter().for_each(OpenListener::log);
+        let is_used =
+            |address: &ListenAddress| self.running.iter().any(|it| it.has_address(address));
+        self.shared.inherited.warn_unused(is_used);
+        Ok(())
+    }
+
+    /// Replaces the plugins in the access policies of all listeners, and reads no files. `config` must be in effect.
+    ///
+    /// # Errors
+    /// A policy cannot be built. Nothing has changed then.
+    pub fn replace_plugins(
+        &mut self,
+        config: &Config,
+        mut plugins: Plugins,
+    ) -> Result<(), ListenerError> {
+        let generation = self.generation + 1;
+        let mut policies = Vec::new();
+        for RunningListener { listener, .. } in &self.running {
+            let access = load_access_policy(
+                config,
+                listener,
+                &plugins,
+                &self.files,
+                &self.logins,
+                generation,
+            )?;
+            policies.push(access.with_managed(&self.managed.managed));
+        }
+        self.closed.retain(|closed| closed.connections() > 0);
+        let mut needs_review = !self.closed.is_empty();
+        let mut contexts = Vec::new();
+        for (running, access) in self.running.iter_mut().zip(policies) {
+            let Some(context) = running.context() else {
+                continue;
+            };
+            if !access.is_equivalent(&context.access.load()) {
+                needs_review = true;
+            }
+            let limits = ConnectionLimits::clone(&context.limits.load());
+            running.update_rules(access, limits);
+            contexts.push(context);
+        }
+        plugins.keep_counts_of(&self.plugins);
+        self.plugins = plugins;
+        self.generation = generation;
+        self.enforce_access(config, contexts, needs_review);
+        Ok(())
+    }
+
+    /// Applies the policies of the running listeners, whose `contexts` are given, to everything except their own connections.
+    fn enforce_access(
+        &mut self,
+        config: &Config,
+        contexts: Vec<Arc<ListenerContext>>,
+        needs_review: bool,
+    ) {
+        self.update_access_of_removed_listeners(config);
         let event_filters = EventFilters::new(&self.shared.router, &contexts);
         if !event_filters.is_empty() && !config.presence.enabled {
             tracing::warn!(
@@ -148,11 +206,6 @@ impl Listeners {
             });
         }
         self.hide_retained_of_unauthorized_publishers();
-        opened.iter().for_each(OpenListener::log);
-        let is_used =
-            |address: &ListenAddress| self.running.iter().any(|it| it.has_address(address));
-        self.shared.inherited.warn_unused(is_used);
-        Ok(())
     }
 
     /// Applies the access rules and limits of a new configuration to clients that are still connected through a

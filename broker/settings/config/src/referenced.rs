@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use crate::Config;
 use crate::plugin_path;
 use crate::remote_systems::connector::ConnectorConfig;
+use crate::{Config, PluginConfig};
 
 /// Size that no file of a configuration may exceed. Most kinds of files have a lower limit.
 pub const MAX_REFERENCED_BYTES: u64 = 256 << 20;
@@ -42,12 +42,25 @@ pub fn referenced_files(config: &Config) -> Vec<PathBuf> {
     files.extend(config.outbound_proxy.password_file().map(PathBuf::from));
     files.extend(config.opentelemetry.headers.referenced_files());
     files.extend(config.opentelemetry.authorities.iter().cloned());
-    for plugin in &config.plugins {
-        files.extend(plugin_path::file(&plugin.path).map(PathBuf::from));
-        files.extend(plugin.config.referenced_files());
-        files.extend(plugin.tls.files().chain(&plugin.cases).cloned());
-        let secrets = plugin.key_sets.iter();
-        files.extend(secrets.filter_map(|key_set| key_set.secret_file.clone()));
-    }
+    files.extend(config.plugins.iter().flat_map(files_of));
+    files
+}
+
+/// Returns the files from which the plugin or connector with this name is loaded.
+pub(crate) fn plugin_files(config: &Config, name: &str) -> Vec<PathBuf> {
+    let plugins = config.plugins.iter().filter(|plugin| plugin.name == name);
+    let connectors = config.remote_systems.connectors.iter();
+    let connectors = connectors.filter(|connector| connector.name == name);
+    let mut files = Vec::from_iter(plugins.flat_map(files_of));
+    files.extend(connectors.flat_map(ConnectorConfig::plugin_files));
+    files
+}
+
+fn files_of(plugin: &PluginConfig) -> Vec<PathBuf> {
+    let mut files = plugin.config.referenced_files();
+    files.extend(plugin_path::file(&plugin.path).map(PathBuf::from));
+    files.extend(plugin.tls.files().chain(&plugin.cases).cloned());
+    let secrets = plugin.key_sets.iter();
+    files.extend(secrets.filter_map(|key_set| key_set.secret_file.clone()));
     files
 }

@@ -12,9 +12,10 @@ use std::path::Path;
 use dunlin_os::memory_file::MemoryFile;
 use serde::{Deserialize, Serialize};
 
+use crate::Config;
 use crate::load::{LoadedConfig, load_accepted, load_for_failover_instance};
 use crate::managed::ManagedSettings;
-use crate::referenced::{MAX_REFERENCED_BYTES, referenced_files};
+use crate::referenced::{MAX_REFERENCED_BYTES, plugin_files, referenced_files};
 use crate::request::ConfigRequest;
 use crate::schema::tree::{Node, Origin, Value};
 
@@ -73,6 +74,26 @@ impl ConfigSnapshot {
         Self::new(loaded, &loaded.file_values.0)
     }
 
+    /// Returns a copy with the current files of one plugin or connector. `config` must be the configuration in this snapshot.
+    #[must_use]
+    pub fn with_plugin_files(&self, config: &Config, name: &str) -> Self {
+        // The snapshot that a failover instance holds is empty.
+        let Ok((mut header, earlier)) = self.decode() else {
+            return ConfigSnapshot(self.0.clone());
+        };
+        let paths = plugin_files(config, name);
+        let mut contents = Vec::new();
+        for ((path, length), earlier) in header.files.iter_mut().zip(earlier) {
+            let path = paths.iter().find(|own| own.to_str() == Some(path.as_str()));
+            let current =
+                path.and_then(|path| dunlin_os::file::read(path, MAX_REFERENCED_BYTES).ok());
+            let bytes = current.as_deref().unwrap_or(earlier);
+            *length = bytes.len();
+            contents.extend_from_slice(bytes);
+        }
+        Self::encode(&header, &contents)
+    }
+
     fn new(loaded: &LoadedConfig, values: &Node) -> Self {
         let mut paths = referenced_files(&loaded.config);
         paths.sort();
@@ -88,13 +109,35 @@ impl ConfigSnapshot {
             }
         }
         let values = PlainValue::from_node(values);
-        let header = serde_json::to_vec(&Header {
+        let header = Header {
             values,
             files,
             managed: loaded.managed.clone(),
-        });
+        };
+        Self::encode(&header, &contents)
+    }
+
+    fn encode(header: &Header, contents: &[u8]) -> Self {
+        let header = serde_json::to_vec(header);
         let header = header.expect("the header has only texts, numbers and lists");
-        ConfigSnapshot([&header[..], b"\n", &contents].concat())
+        ConfigSnapshot([&header[..], b"\n", contents].concat())
+    }
+
+    /// Returns the header, and the content of each of its files.
+    fn decode(&self) -> io::Result<(Header, Vec<&[u8]>)> {
+        let mut parts = self.0.splitn(2, |byte| *byte == b'\n');
+        // The error of the parser is dropped, because it can quote a secret.
+        let header = serde_json::from_slice::<Header>(parts.next().unwrap_or_default());
+        let header = header.map_err(|_| io::ErrorKind::InvalidData)?;
+        let mut rest = parts.next().unwrap_or_default();
+        let mut contents = Vec::new();
+        for (_, length) in &header.files {
+            let split = rest.split_at_checked(*length);
+            let (bytes, after) = split.ok_or(io::ErrorKind::UnexpectedEof)?;
+            contents.push(bytes);
+            rest = after;
+        }
+        Ok((header, contents))
     }
 }
 
@@ -145,28 +188,17 @@ impl FileCopies {
         &mut self,
         snapshot: &ConfigSnapshot,
     ) -> io::Result<(PlainValue, ManagedSettings)> {
-        let mut parts = snapshot.0.splitn(2, |byte| *byte == b'\n');
-        // The error of the parser is dropped, because it can quote a secret.
-        let header = serde_json::from_slice(parts.next().unwrap_or_default());
-        let Header {
-            values,
-            files,
-            managed,
-        } = header.map_err(|_| io::ErrorKind::InvalidData)?;
-        let mut contents = parts.next().unwrap_or_default();
-        let is_used = |path: &String| files.iter().any(|(used, _)| used == path);
+        let (header, contents) = snapshot.decode()?;
+        let is_used = |path: &String| header.files.iter().any(|(used, _)| used == path);
         self.0.retain(|path, _| is_used(path));
-        for (path, length) in files {
-            let split = contents.split_at_checked(length);
-            let (bytes, rest) = split.ok_or(io::ErrorKind::UnexpectedEof)?;
-            contents = rest;
+        for ((path, _), bytes) in header.files.into_iter().zip(contents) {
             let copy = match self.0.entry(path) {
                 Entry::Occupied(copy) => copy.into_mut(),
                 Entry::Vacant(copy) => copy.insert(MemoryFile::new()?),
             };
             copy.set_content(bytes)?;
         }
-        Ok((values, managed))
+        Ok((header.values, header.managed))
     }
 
     /// Replaces the paths of copied files in the value of `key`.
@@ -278,5 +310,28 @@ mod tests {
         let snapshot = ConfigSnapshot::capture(&loaded);
         let copy = FileCopies::default().load(&snapshot, "name", Path::new("replica"));
         assert_eq!(copy.expect("complete").config.limits, loaded.config.limits);
+    }
+
+    #[test]
+    fn new_files_of_a_plugin_leave_the_other_files_as_they_were() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let files = ["acl", "one.wasm", "other.wasm"].map(|name| directory.path().join(name));
+        let write_all = |text: &str| {
+            for file in &files {
+                fs::write(file, text).expect("written");
+            }
+        };
+        write_all("old");
+        let [acl, one, other] = &files;
+        let toml = format!(
+            "access.acl_file = {acl:?}\n\
+             plugins = [{{ name = 'one', path = {one:?} }}, {{ name = 'other', path = {other:?} }}]"
+        );
+        let loaded = from_toml(&toml).expect("valid");
+        let snapshot = ConfigSnapshot::capture(&loaded);
+        write_all("newer");
+        let snapshot = snapshot.with_plugin_files(&loaded.config, "one");
+        let (_, contents) = snapshot.decode().expect("complete");
+        assert_eq!(contents, ["old", "newer", "old"].map(str::as_bytes));
     }
 }

@@ -40,8 +40,8 @@ pub struct ActiveConfig {
 pub enum ReloadRequest {
     /// Read and apply the configuration file.
     Configuration(ReloadReply),
-    /// Load the marked plugins again, with the configuration that is in effect.
-    Plugins(ReloadReply),
+    /// Load the marked plugin with this name again, with the configuration that is in effect.
+    Plugin(String, ReloadReply),
 }
 
 /// Sender for the changed keys, or for the error that prevented a reload.
@@ -155,7 +155,7 @@ impl ActiveConfig {
     /// The configuration is invalid, the broker is stopping, or too many reloads are pending.
     pub async fn reload(
         &self,
-        kind: fn(ReloadReply) -> ReloadRequest,
+        kind: impl FnOnce(ReloadReply) -> ReloadRequest,
     ) -> Result<Reloaded, ReloadError> {
         let (sender, outcome) = oneshot::channel();
         self.reloads

@@ -15,7 +15,8 @@ pub async fn reload(call: &Call) -> Answer<NoContent> {
     if !admin.listeners.borrow().plugins().mark_for_reload(name) {
         return Err(reply::not_found(&format!("no plugin is called {name}")));
     }
-    admin.config.reload(ReloadRequest::Plugins).await?;
+    let request = |reply| ReloadRequest::Plugin(name.to_owned(), reply);
+    admin.config.reload(request).await?;
     Ok(NoContent)
 }
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_config::{ConfigSnapshot, LoadedConfig, StoreKind};
+use dunlin_config::{Config, ConfigSnapshot, LoadedConfig, StoreKind};
 use dunlin_failover::{FailoverCoordinator, SessionMove, wait_for_failover};
 use dunlin_net::ByteStream;
 use dunlin_node::{FailoverRecord, Node};
@@ -71,6 +71,13 @@ impl Failover {
     /// unchecked.
     pub fn stage_config(&self, loaded: &LoadedConfig) -> impl FnOnce() + use<> {
         let (coordinator, snapshot) = (self.coordinator.clone(), snapshot(loaded));
+        move || coordinator.host().configure(snapshot)
+    }
+
+    /// Like [`stage_config`](Self::stage_config) with the configuration in effect, but reads only the files of one plugin.
+    pub fn stage_plugin(&self, config: &Config, name: &str) -> impl FnOnce() + use<> {
+        let coordinator = self.coordinator.clone();
+        let snapshot = coordinator.host().config().with_plugin_files(config, name);
         move || coordinator.host().configure(snapshot)
     }
 

@@ -182,6 +182,11 @@ impl Instances {
         }
     }
 
+    /// Returns the configuration of running and future instances.
+    pub fn config(&self) -> Rc<ConfigSnapshot> {
+        self.config.borrow().clone()
+    }
+
     /// Replaces the configuration of running and future instances.
     pub fn configure(&self, config: ConfigSnapshot) {
         self.config.send_replace(Rc::new(config));

@@ -86,6 +86,10 @@ impl Plugins {
         }
     }
 
+    pub fn load_one(&self, config: &Config, _: &str) -> Result<Self, PluginError> {
+        self.load(config)
+    }
+
     pub fn extend_policy(&self, access: AccessPolicy, _: &ListenerConfig) -> AccessPolicy {
         access
     }

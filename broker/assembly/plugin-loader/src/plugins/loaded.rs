@@ -157,9 +157,32 @@ impl Plugins {
     /// # Errors
     /// A plugin cannot be loaded. The current plugins are not affected.
     pub fn load(&self, config: &Config) -> Result<Self, PluginError> {
-        let plugins = config.plugins.iter().map(|it| self.load_plugin(it, config));
+        self.load_selected(config, |_| true)
+    }
+
+    /// Like [`load`](Self::load) with the configuration in effect, but reads only the files of the plugin with this name.
+    ///
+    /// # Errors
+    /// The plugin cannot be loaded. The current plugins are not affected.
+    pub fn load_one(&self, config: &Config, name: &str) -> Result<Self, PluginError> {
+        self.load_selected(config, |other| other == name)
+    }
+
+    fn load_selected(
+        &self,
+        config: &Config,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Result<Self, PluginError> {
+        let kept = |name: &str| {
+            let loaded = self.loaded.iter().find(|loaded| loaded.name == name);
+            loaded.filter(|_| !is_selected(name)).cloned()
+        };
+        let plugins = config.plugins.iter();
+        let plugins =
+            plugins.map(|it| kept(&it.name).map_or_else(|| self.load_plugin(it, config), Ok));
         let connectors = config.remote_systems.connectors.iter();
-        let connectors = connectors.map(|it| self.load_connector(it, config));
+        let connectors =
+            connectors.map(|it| kept(&it.name).map_or_else(|| self.load_connector(it, config), Ok));
         let mut loaded: Vec<_> = plugins.chain(connectors).collect::<Result<_, _>>()?;
         start_shadows(&mut loaded, config)?;
         Ok(Plugins {
