@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_codec::{Packet, Properties, Qos, ReasonCode, SubscriptionOptions};
+use dunlin_codec::{Packet, Properties, Publish, Qos, ReasonCode, SubscriptionOptions};
 use dunlin_testkit::fleet::Device;
-use dunlin_testkit::{Client, Daemon, LISTENER, Wait, scaled};
+use dunlin_testkit::{Client, Daemon, LISTENER, Wait, id, scaled};
 
 use super::{explain, with_acl};
 
@@ -57,6 +57,7 @@ const LEVELS: [Qos; 3] = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
 #[test]
 fn explanations_agree_with_real_subscriptions_and_deliveries() {
     let mut seen = BTreeSet::new();
+    let mut seen_with_qos2 = BTreeSet::new();
     for seed in 0..scaled(16) {
         let mut random = Random(seed as u64);
         let daemon = start(&mut random, seed);
@@ -83,16 +84,26 @@ fn explanations_agree_with_real_subscriptions_and_deliveries() {
             claims.extend(publish(&daemon, &mut random, &mut members, message));
         }
         seen.extend(claims.iter().map(|it| (it.action(), it.arrives)));
+        let with_qos2 = claims.iter().filter(|it| it.qos == Qos::ExactlyOnce);
+        seen_with_qos2.extend(with_qos2.map(|it| (it.action(), it.arrives)));
         // Messages of shared subscriptions may still move between the members that return.
         Wait::seconds(20).ok(|| {
             members.iter_mut().for_each(|it| it.collect(&daemon));
             match claims.iter().find(|claim| !claim.holds(&members)) {
-                Some(claim) => Err(format!("seed {seed}: {}", claim.explanation)),
+                Some(claim) => Err(format!(
+                    "seed {seed}, {:?}: {}",
+                    claim.qos, claim.explanation
+                )),
                 None => Ok(()),
             }
         });
     }
     assert_eq!(seen.len(), 6, "each action both passes and fails: {seen:?}");
+    assert_eq!(
+        seen_with_qos2.len(),
+        4,
+        "also with QoS 2: {seen_with_qos2:?}"
+    );
 }
 
 /// Starts a broker with random settings and rules, and prints them for the case that the test fails.
@@ -144,10 +155,12 @@ fn publish(
     } else {
         random.pick(&TOPICS)
     };
+    let qos = publisher.pick_qos(random);
     let query = format!("client={}&topic={topic}", publisher.full_id());
     let published = explain(daemon, &query);
     let mut claims = vec![Claim {
         message,
+        qos,
         receiver: None,
         arrives: published["arrives"] == true,
         explanation: format!("{query}: {published}"),
@@ -168,15 +181,16 @@ fn publish(
             let query = format!("client={}&action=receive&topic={topic}", receiver.full_id());
             let received = explain(daemon, &query);
             let arrives = received["arrives"] == true;
-            // That question assumes QoS 1. It can't know which member of a group has its turn, or which returns first.
+            // That question assumes an acknowledged message. It can't know which member of a group has its turn, or which returns first.
             let is_certain = if arrives {
-                publisher.qos() == Qos::AtLeastOnce && !receiver.has_group
+                qos != Qos::AtMostOnce && !receiver.has_group
             } else {
                 receiver.connection.is_some() || !receiver.has_group
             };
             if is_certain {
                 claims.push(Claim {
                     message,
+                    qos,
                     receiver: Some(at),
                     arrives,
                     explanation: format!("{query}: {received}"),
@@ -184,17 +198,15 @@ fn publish(
             }
         }
     }
-    let qos = publisher.qos();
-    let payload = message.to_string();
-    members[from]
-        .connection()
-        .publish(topic, payload.as_bytes(), qos);
+    members[from].send(topic, message, qos);
     claims
 }
 
 /// Statement of an explanation about a message.
 struct Claim {
     message: usize,
+    /// QoS with which the message was published.
+    qos: Qos,
     /// Index of the client that the statement is about; `None` for any client.
     receiver: Option<usize>,
     arrives: bool,
@@ -248,11 +260,11 @@ impl Member {
         }
     }
 
-    /// Returns the QoS that `explain` assumes for the client's messages.
-    fn qos(&self) -> Qos {
+    /// Returns the QoS of a message. `explain` assumes QoS 1 if the listener allows it, and must hold for QoS 2 as well.
+    fn pick_qos(&self, random: &mut Random) -> Qos {
         match LISTENERS[self.device.listener] {
             "qos0" => Qos::AtMostOnce,
-            _ => Qos::AtLeastOnce,
+            _ => random.pick(&[Qos::AtLeastOnce, Qos::ExactlyOnce]),
         }
     }
 
@@ -297,6 +309,29 @@ impl Member {
             .connection()
             .subscribe_all(&[(filter, options)], Properties::EMPTY);
         reasons != [ReasonCode::NotAuthorized]
+    }
+
+    /// Publishes a message with its number as payload, and waits until the broker has routed or refused it.
+    fn send(&mut self, topic: &str, message: usize, qos: Qos) {
+        let client = self.connection();
+        let payload = message.to_string();
+        if qos != Qos::ExactlyOnce {
+            client.publish(topic, payload.as_bytes(), qos);
+            return;
+        }
+        client.send(&Packet::Publish(Publish {
+            topic,
+            payload: payload.as_bytes(),
+            qos,
+            packet_id: Some(id(1)),
+            ..Publish::default()
+        }));
+        // A PUBREC that refuses the message ends the exchange.
+        let (_, reason) = client.receive_answer().pubrec();
+        if !reason.is_error() {
+            client.pubrel(id(1));
+            assert_eq!(client.receive_answer().pubcomp(), (1, ReasonCode::Success));
+        }
     }
 
     fn connection(&mut self) -> &mut Client {

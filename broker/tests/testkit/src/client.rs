@@ -162,7 +162,7 @@ impl Client {
     }
 
     /// Receives the next packet that is not a PUBLISH. A PUBLISH that arrives earlier is kept for later calls.
-    fn receive_answer(&mut self) -> Frame {
+    pub fn receive_answer(&mut self) -> Frame {
         loop {
             let frame = self.read().expect("an answer, not the end");
             match frame.packet() {
