@@ -9,14 +9,14 @@ use std::thread::scope;
 use std::time::Duration;
 
 use dunlin_codec::{Qos, ReasonCode};
-use dunlin_testkit::managed::{get, log_in_with};
+use dunlin_testkit::managed::{get, log_in_with, request, succeed, user};
 use dunlin_testkit::settings::{
     LOGIN_KEYS, expect_error, expect_output, log_in_with_plugin, write_login_plugin,
 };
 use dunlin_testkit::tls::Authority;
 use dunlin_testkit::{Daemon, Program, Wait, binary};
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::nodes::{connect_persistent, three_nodes_with};
 use crate::replication::expect_replicas;
@@ -103,6 +103,24 @@ fn a_plugin_is_deployed_under_load_while_a_node_is_down_and_then_rolled_back() {
         expect_output(&two, "plugin rollback auth", "Saved as version 3");
     });
     assert_eq!(expect_one_version(&one, 3), first);
+}
+
+#[test]
+fn all_nodes_count_the_clients_for_a_ban_on_an_attribute_that_no_user_has() {
+    let [one, _two, _three] = three_nodes_with(NAMES);
+    write_login_plugin(&one, 1);
+    expect_output(
+        &one,
+        &format!("plugin deploy auth.wasm {LOGIN_KEYS}"),
+        "Saved",
+    );
+    expect_one_version(&one, 3);
+    succeed(&one, "POST", "users", &user("bob"));
+    let ban = "bans/matching?attribute=state=stolen";
+    WAIT.matching(
+        || request(&one, "POST", ban, &json!({})),
+        |(status, question): &(u16, Value)| *status == 428 && question["missing"] == json!([]),
+    );
 }
 
 #[test]

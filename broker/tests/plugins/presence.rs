@@ -123,14 +123,37 @@ fn clients_have_only_the_named_attributes_of_a_plugin() {
     let shown = get(&daemon, "clients/pump");
     assert_eq!(shown["attributes"], json!({ "site": "north" }));
 
-    let mut bob = user("bob");
-    bob["attributes"] = json!({ "model": "x" });
-    succeed(&daemon, "POST", "users", &bob);
-    assert_eq!(get(&daemon, "clients?attribute=model")["total"], 0);
     for method in ["GET", "DELETE"] {
         let (status, error) = request(&daemon, method, "clients?attribute=SIMPin", &Value::Null);
         assert_eq!(status, 400, "{error}");
         assert!(error.to_string().contains("presence.attributes"), "{error}");
+    }
+
+    let mut bob = user("bob");
+    bob["attributes"] = json!({ "model": "x" });
+    succeed(&daemon, "POST", "users", &bob);
+    assert_eq!(
+        get(&daemon, "clients?attribute=site")["warnings"],
+        Value::Null
+    );
+    // No answer reveals which attributes the managed users have.
+    for name in ["model", "SIMPin"] {
+        for (method, more, expected) in [
+            ("GET", "", 200),
+            ("DELETE", "", 428),
+            ("DELETE", "&confirm=true", 200),
+        ] {
+            let path = format!("clients?attribute={name}{more}");
+            let (status, answer) = request(&daemon, method, &path, &Value::Null);
+            assert_eq!(status, expected, "{answer}");
+            let warnings = answer["warnings"].to_string();
+            assert!(warnings.contains("presence.attributes"), "{answer}");
+        }
+    }
+    for command in ["clients", "disconnect --yes"] {
+        let line = format!("{command} --attribute SIMPin");
+        let output = expect_output(&daemon, &line, "presence.attributes");
+        assert_eq!(output.matches("Warning").count(), 1, "{output}");
     }
     // A managed user can get this attribute later.
     let ban = "bans/matching?attribute=state=stolen&confirm=true";
@@ -138,6 +161,16 @@ fn clients_have_only_the_named_attributes_of_a_plugin() {
     assert_eq!(status, 200, "{answer}");
     let warnings = answer["warnings"].to_string();
     assert!(warnings.contains("presence.attributes"), "{answer}");
+}
+
+#[test]
+fn a_filter_on_an_attribute_has_no_warning_without_an_auth_plugin() {
+    let daemon = Daemon::with("");
+    succeed(&daemon, "POST", "users", &user("bob"));
+    assert_eq!(
+        get(&daemon, "clients?attribute=model")["warnings"],
+        Value::Null
+    );
 }
 
 #[test]

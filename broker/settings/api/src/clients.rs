@@ -203,6 +203,9 @@ responses! {
         pub missing: Vec<String>,
         /// Always empty.
         pub cannot_sort: Vec<String>,
+    } optional {
+        /// Warnings that the filter may miss clients.
+        pub warnings: Option<Vec<String>>,
     }
 
     /// Response with status 428 to a bulk action without `confirm=true`. Nothing was changed.
@@ -218,6 +221,8 @@ responses! {
     } optional {
         /// Always `confirmation_required`.
         pub code: Option<ErrorCode>,
+        /// Warnings that the filter may miss clients.
+        pub warnings: Option<Vec<String>>,
     }
 
     /// Result of disconnecting the clients that match a filter.
@@ -232,6 +237,9 @@ responses! {
         pub failed: usize => sum,
         /// Nodes that didn't reply, and may still have clients that match.
         pub missing: Vec<String>,
+    } optional {
+        /// Warnings that the filter may miss clients.
+        pub warnings: Option<Vec<String>>,
     }
 
     /// Connected or offline client.

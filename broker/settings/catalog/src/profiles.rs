@@ -305,13 +305,6 @@ impl Catalog {
         })
     }
 
-    /// Returns whether any user has an attribute with this name. May read the profiles of all users.
-    pub fn has_user_attribute(&self, name: &str) -> bool {
-        let start = format!("\t{name}=");
-        let mut profiles = self.entries.within(PROFILE);
-        profiles.any(|(_, stored)| stored.contains(&start))
-    }
-
     /// Returns whether any user has an expiry date.
     pub(crate) fn has_expiries(&self) -> bool {
         let mut profiles = self.entries.within(PROFILE);

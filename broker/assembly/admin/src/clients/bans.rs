@@ -186,7 +186,7 @@ async fn add_filter(call: &Call, conditions: ClientFilter, terms: BanTerms) -> A
     let target = filters::target_for(call, conditions.clone())?;
     // The node that has received the request has made these checks.
     if !call.caller.is_node {
-        labels::check_ban(&call.admin, &conditions)?;
+        labels::check(&call.admin, &conditions)?;
         selection::check_for_action(call, &conditions)?;
         filters::check_tenant_prefix(call, &conditions)?;
         if call.flag(CONFIRM.name) != Some(true) {

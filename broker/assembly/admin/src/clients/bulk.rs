@@ -42,8 +42,10 @@ pub async fn disconnect_matching(call: &Call) -> Answer<Disconnected> {
     let own = disconnect_here(&call.admin, selected, call.flag("session") == Some(true));
     let (mut total, others) = tokio::join!(own, others);
     let (parts, missing) = others.parts_or_missing::<Disconnected>();
-    for part in &parts {
-        total.merge(part);
+    total.warnings = labels::warnings(&call.admin, &filter);
+    for part in parts {
+        total.merge(&part);
+        total.warnings = total.warnings.or(part.warnings);
     }
     Ok(Disconnected { missing, ..total })
 }

@@ -40,19 +40,6 @@ impl<'p> KeptLabels<'p> {
 
     /// Returns a label without which `filter` may miss clients.
     pub fn missing(&self, filter: &ClientFilter) -> Option<MissingLabel> {
-        self.missing_unless(filter, |_| false)
-    }
-
-    /// Returns a label without which a ban has no effect at all. A managed user can get any attribute later.
-    pub fn missing_for_ban(&self, filter: &ClientFilter) -> Option<MissingLabel> {
-        self.missing_unless(filter, |_| self.has_managed_users)
-    }
-
-    fn missing_unless(
-        &self,
-        filter: &ClientFilter,
-        is_user_attribute: impl Fn(&str) -> bool,
-    ) -> Option<MissingLabel> {
         let mut properties = filter.properties().iter().map(|condition| &condition.name);
         if let Some(name) = properties.find(|name| !Labels::keeps(&self.presence.properties, name))
         {
@@ -63,10 +50,14 @@ impl<'p> KeptLabels<'p> {
             return None;
         }
         let mut attributes = filter.attributes().iter().map(|condition| &condition.name);
-        let name = attributes.find(|name| {
-            !Labels::keeps(&self.presence.attributes, name) && !is_user_attribute(name.as_str())
-        })?;
+        let name = attributes.find(|name| !Labels::keeps(&self.presence.attributes, name))?;
         Some(MissingLabel::Attribute(name.clone()))
+    }
+
+    /// Returns a label without which `filter` matches no client at all. A managed user can have any attribute.
+    pub fn required(&self, filter: &ClientFilter) -> Option<MissingLabel> {
+        self.missing(filter)
+            .filter(|label| matches!(label, MissingLabel::Property(_)) || !self.has_managed_users)
     }
 }
 
@@ -91,21 +82,26 @@ impl fmt::Display for MissingLabel {
     }
 }
 
-/// Refuses a filter that cannot match any of the present clients, because of a [`MissingLabel`].
+/// Refuses a filter that cannot match any client, because of a [`MissingLabel`].
 pub fn check(admin: &Admin, filter: &ClientFilter) -> Answer<()> {
-    if filter.attributes().is_empty() && filter.properties().is_empty() {
+    if !has_labels(filter) {
         return Ok(());
     }
     let running = admin.config.running();
-    let kept = KeptLabels::new(admin, &running.current.config.presence);
-    let catalog = admin.catalog.current();
-    refuse(kept.missing_unless(filter, |name| catalog.has_user_attribute(name)))
+    refuse(KeptLabels::new(admin, &running.current.config.presence).required(filter))
 }
 
-/// Refuses a ban that would have no effect, because of a [`MissingLabel`].
-pub fn check_ban(admin: &Admin, filter: &ClientFilter) -> Answer<()> {
+/// Returns the warnings for a filter that has passed [`check`], but may miss clients.
+pub fn warnings(admin: &Admin, filter: &ClientFilter) -> Option<Vec<String>> {
+    if !has_labels(filter) {
+        return None;
+    }
     let running = admin.config.running();
-    refuse(KeptLabels::new(admin, &running.current.config.presence).missing_for_ban(filter))
+    let label = KeptLabels::new(admin, &running.current.config.presence).missing(filter)?;
+    Some(vec![format!(
+        "This filter only finds clients of managed users. To find others, add {label} to {}.",
+        label.setting()
+    )])
 }
 
 /// Returns a sentence for each label that working bans would lose under the settings `next`.
@@ -129,6 +125,10 @@ pub fn effects_on_bans(admin: &Admin, next: &PresenceConfig) -> Vec<String> {
         )
     };
     lost.iter().map(describe).collect()
+}
+
+fn has_labels(filter: &ClientFilter) -> bool {
+    !filter.attributes().is_empty() || !filter.properties().is_empty()
 }
 
 fn refuse(missing: Option<MissingLabel>) -> Answer<()> {

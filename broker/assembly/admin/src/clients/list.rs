@@ -8,6 +8,7 @@ use dunlin_router::{Listing, Router, ScannedSession, Session};
 use serde_json::json;
 use tokio::task::yield_now;
 
+use super::labels;
 use super::order::{self, Order, SortValue};
 use super::page::{finish_page, insert_into_page, is_on_page};
 use super::selection::{self, Selection};
@@ -123,6 +124,7 @@ pub async fn list(call: &Call) -> Answer<Clients> {
         sort: order.field.into(),
         order: order.direction().into(),
         next,
+        warnings: labels::warnings(admin, &filter),
         ..Clients::default()
     })
 }

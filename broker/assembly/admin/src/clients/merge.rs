@@ -24,6 +24,7 @@ pub fn merge_pages(answers: NodeReplies) -> Answer<Clients> {
     for part in parts {
         whole.total += part.total;
         whole.connected += part.connected;
+        whole.warnings = whole.warnings.or(part.warnings);
         is_cut |= part.next.is_some();
         for client in part.clients {
             let key = order.key(&json!(client)[order.field], &client.client_id);
@@ -58,6 +59,17 @@ mod tests {
     fn ids(page: &Value) -> Vec<&Value> {
         let clients = page["clients"].as_array().into_iter().flatten();
         clients.map(|client| &client["client_id"]).collect()
+    }
+
+    #[test]
+    fn a_warning_of_several_nodes_is_shown_once() {
+        let warned = json!({ "warnings": ["incomplete"] });
+        let page = merged(vec![
+            ("one", StatusCode::OK, json!({ "total": 0 })),
+            ("two", StatusCode::OK, warned.clone()),
+            ("three", StatusCode::OK, warned),
+        ]);
+        assert_eq!(page["warnings"], json!(["incomplete"]));
     }
 
     #[test]

@@ -182,7 +182,9 @@ pub async fn preview(call: &Call, filter: &ClientFilter) -> Preview {
     let others = ask_other_stores(call, NodeRequest::on_behalf_of(&call.caller, request));
     let ((), others) = tokio::join!(own, others);
     let (parts, missing) = others.parts_or_missing::<Clients>();
+    preview.warnings = labels::warnings(&call.admin, filter);
     for part in parts {
+        preview.warnings = preview.warnings.or(part.warnings);
         preview.matched += part.total;
         preview.connected += part.connected;
     }

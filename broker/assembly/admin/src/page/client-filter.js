@@ -62,7 +62,9 @@ export function bulkActions(filter, connected) {
     action({
       operation: "disconnect_clients", label: "Disconnect all matching", target, parameters, look: "danger", isPossible: connected > 0,
       ask: async () => ({ verb: "Disconnect", effects: [h("span", selection), matchCount(await preview("disconnect_clients", filter)),
-        "They may reconnect at once. Only persistent sessions keep their subscriptions and queued messages."] }),
+        "They may reconnect at once. Only persistent sessions keep their subscriptions and queued messages."],
+        // The question has shown the warnings.
+        send: async ({ call }) => ({ ...await call(), warnings: [] }) }),
       done: ({ disconnected }) => `${some(disconnected, "client")} disconnected.`,
     }),
     action({

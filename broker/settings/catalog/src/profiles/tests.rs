@@ -81,8 +81,6 @@ fn edits_write_the_bytes_of_cluster_version_7() {
         expected
     );
     assert_eq!(catalog.profile("ada").attributes.get("site"), Some("a=7"));
-    assert!(catalog.has_user_attribute("site"));
-    assert!(!catalog.has_user_attribute("sit"));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::api_client::ApiClient;
 use super::output::{
     age, cell, count, missing_nodes, name_cell, parse, print, print_and_continue, rate_cell,
-    topic_cell,
+    topic_cell, warning_lines,
 };
 use super::table::{Column, format_fields, format_items, format_table};
 use crate::arguments::{
@@ -90,6 +90,7 @@ pub fn disconnect_matching(
     let api = ApiClient::new(options)?;
     preview(&api, options, request.clone(), confirmation, question)?;
     let answer = api.ask(request.with(CONFIRM.name, true))?;
+    // The preview has shown the warnings.
     answer.show(options, |done: Disconnected| {
         let mut out = format!("Disconnected {}", count(done.disconnected, "client"));
         if deletes_sessions {
@@ -138,6 +139,7 @@ pub(crate) fn preview<R>(
         preview.connected
     );
     counts += &missing_nodes("response", &preview.missing);
+    counts += &warning_lines(&preview.warnings.unwrap_or_default());
     if confirmation.should_prompt_user() {
         return confirmation.ask(&(counts + question));
     }
@@ -181,7 +183,7 @@ fn describe_list(answer: Clients) -> String {
     for node in &answer.missing {
         out += &format!("No response from {}.\n", cell(node));
     }
-    out
+    out + &warning_lines(&answer.warnings.unwrap_or_default())
 }
 
 /// Runs `dunlin client`. Prints the details of a client.

@@ -25,7 +25,7 @@ pub fn ineffective(admin: &Admin) -> Option<Problem> {
     let mut labels = BTreeSet::new();
     bans.for_each_active(admin.router.now().wall, |target, _| {
         if let BanTarget::Filter(filter) = target {
-            labels.extend(kept.missing_for_ban(filter.conditions()));
+            labels.extend(kept.required(filter.conditions()));
         }
     });
     let label = labels.first()?;
