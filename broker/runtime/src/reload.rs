@@ -117,7 +117,8 @@ pub async fn reload_plugin(broker: &Broker, name: &str, reply: ReloadReply) {
     });
 }
 
-/// Puts the files of one plugin into effect. Users, access rules, listeners and other plugins stay as they were loaded.
+/// Puts the files of one plugin into effect. Users, access rules, listeners, other plugins, and remote systems that
+/// don't use the plugin stay as they were loaded.
 async fn replace_plugin(broker: &Broker, name: &str) -> Result<(), Error> {
     let admin = &broker.admin;
     let config = &broker.loaded.config;
@@ -134,16 +135,17 @@ async fn replace_plugin(broker: &Broker, name: &str) -> Result<(), Error> {
     let plugins = in_background(load).await?;
     let starting = {
         let mut listeners = admin.listeners.borrow_mut();
-        let prepared = dunlin_bridge_runner::prepare(
+        let change = dunlin_bridge_runner::prepare_for_plugin(
+            name,
             config,
             &plugins,
             listeners.files(),
             listeners.generation() + 1,
-            Some(&admin.router),
+            &admin.router,
         )?;
         listeners.replace_plugins(config, plugins)?;
         let mut bridges = admin.bridges.borrow_mut();
-        bridges.apply(config, listeners.plugins(), prepared)
+        bridges.apply_plugin(config, listeners.plugins(), change)
     };
     if let Some(configure) = configure_instances {
         configure();

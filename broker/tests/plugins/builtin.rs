@@ -7,6 +7,7 @@ use dunlin_testkit::managed::get;
 use dunlin_testkit::{Daemon, LISTENER, binary};
 use rustix::process::Signal;
 
+use crate::rules::rules;
 use crate::tool::dunlin;
 use crate::{RULES, acl, dist, outcome};
 
@@ -137,4 +138,28 @@ fn reloading_a_plugin_reads_only_its_own_files() {
     assert_eq!(status, 204, "{body}");
     let published = outcome(&mut daemon.client("pump"), "devices/pump/flow");
     assert_eq!(published, ReasonCode::NoMatchingSubscribers);
+}
+
+#[test]
+fn reloading_a_plugin_leaves_other_bridges_running_without_reading_their_files() {
+    let far = Daemon::with("");
+    let mut watcher = far.client("watcher");
+    watcher.subscribe("devices/#", Qos::AtLeastOnce);
+    let directory = tempfile::tempdir().expect("a directory");
+    std::fs::write(directory.path().join("secret"), "password").expect("a file");
+    let configuration = format!(
+        "{LISTENER}{}[[bridges]]\nname = 'cloud'\naddresses = ['{}']\nremote_username = 'edge'\n\
+         remote_password_file = 'secret'\ntopics = [{{ filter = 'devices/#', qos = 1 }}]\n",
+        rules("{ filter = 'in', topic = 'out' }"),
+        far.listener(0)
+    );
+    let near = Daemon::prepared(directory, &configuration);
+    near.expect_metric("bridge_connected{bridge=\"cloud\"}", 1);
+    std::fs::remove_file(near.file("secret")).expect("removed");
+
+    let (status, body) = near.http("POST", "/api/v1/plugins/rules/reload", "");
+    assert_eq!(status, 204, "{body}");
+    near.client("pump")
+        .publish("devices/pump", b"on", Qos::AtLeastOnce);
+    watcher.expect_message("devices/pump", b"on");
 }

@@ -169,6 +169,11 @@ impl Connector {
         longest.cloned().unwrap_or_default()
     }
 
+    /// Replaces the access policy.
+    pub fn set_access(&self, access: AccessPolicy) {
+        self.context.access.store(Arc::new(access));
+    }
+
     /// Replaces the managed rules in the access policy.
     pub fn set_managed(&self, managed: &ManagedAccess) {
         let access = &self.context.access;

@@ -34,7 +34,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
 pub use client_ids::ClientIds;
-pub use prepared::{BridgeError, PreparedSystem, prepare};
+pub use prepared::{BridgeError, PluginChange, PreparedSystem, prepare, prepare_for_plugin};
 use running::RunningSystem;
 pub use running::{BridgeStats, RestartError};
 use session::{SystemSession, has_other_partitioning, systems_with_sessions};
@@ -173,6 +173,34 @@ impl Bridges {
         for (name, thread) in before.into_iter().map(RunningSystem::stop) {
             self.end_session_of_removed_system(config, name, Some(thread));
         }
+        starting
+    }
+
+    /// Like [`Bridges::apply`] for the systems that use a plugin. All others only get new access rules.
+    pub fn apply_plugin(
+        &mut self,
+        config: &Config,
+        plugins: &Plugins,
+        change: PluginChange,
+    ) -> StartingBridges {
+        let mut others = Vec::new();
+        for running in std::mem::take(&mut self.running) {
+            if let Some(access) = change.policies.get(&running.spec.name) {
+                let label = remote_systems::label(&running.spec.name);
+                let access = plugins.extend_bridge_policy(access.clone(), &label);
+                running.set_access(access.with_managed(&self.managed));
+                others.push(running);
+            } else {
+                self.running.push(running);
+            }
+        }
+        let starting = self.apply(config, plugins, change.systems);
+        self.running.extend(others);
+        // Statistics have the order of the configuration.
+        self.running.sort_by_cached_key(|running| {
+            let mut systems = config.remote_systems.iter();
+            systems.position(|(_, system)| system.name() == running.spec.name)
+        });
         starting
     }
 

@@ -1,6 +1,7 @@
 //! Remote systems from the configuration, ready to start. A reload restarts a running system only if its specification
 //! has changed.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -23,6 +24,15 @@ pub struct BridgeError {
     /// Kind and name of the remote system, such as `webhook app`.
     subject: String,
     cause: Box<Cause>,
+}
+
+impl BridgeError {
+    fn new(system: &dyn SystemConfig, cause: Cause) -> Self {
+        BridgeError {
+            subject: format!("{} {}", system.kind(), system.name()),
+            cause: cause.into(),
+        }
+    }
 }
 
 /// Step at which the preparation of a remote system has failed.
@@ -94,6 +104,14 @@ pub struct PreparedSystem {
     pub(super) window: Option<Window>,
 }
 
+/// Changes of the remote systems after one plugin was loaded again.
+pub struct PluginChange {
+    /// Systems that are the plugin, or use it as `map`.
+    pub(super) systems: Vec<PreparedSystem>,
+    /// Access rules of all other systems, by name. The plugin may be one that checks or filters their messages.
+    pub(super) policies: HashMap<String, AccessPolicy>,
+}
+
 /// Limit for the unacknowledged messages that this broker sends to one partition of a webhook or connector.
 #[derive(Clone, Copy)]
 pub(super) struct Window {
@@ -139,6 +157,53 @@ pub fn prepare(
     generation: u32,
     router: Option<&Router>,
 ) -> Result<Vec<PreparedSystem>, BridgeError> {
+    let systems = Vec::from_iter(config.remote_systems.iter().map(|(_, system)| system));
+    prepare_systems(&systems, config, plugins, files, generation, router)
+}
+
+/// Like [`prepare`] with the configuration in effect, but reads only the files of the systems that use the plugin `name`.
+///
+/// # Errors
+/// A remote system cannot run with the plugin.
+pub fn prepare_for_plugin(
+    name: &str,
+    config: &Config,
+    plugins: &Plugins,
+    files: &AccessFiles,
+    generation: u32,
+    router: &Router,
+) -> Result<PluginChange, BridgeError> {
+    let mut users = Vec::new();
+    let mut policies = HashMap::new();
+    for (_, system) in config.remote_systems.iter() {
+        let connectors = &config.remote_systems.connectors;
+        let is_plugin =
+            system.name() == name && connectors.iter().any(|connector| connector.name == name);
+        if is_plugin || system.map().is_some_and(|map| map == name) {
+            users.push(system);
+        } else {
+            let access = access_policy(config, files, system.local_username(), generation);
+            let access = access.map_err(|error| BridgeError::new(system, error.into()))?;
+            policies.insert(system.name().to_owned(), access);
+        }
+    }
+    // Even an empty list would read the password file of the proxy.
+    let systems = if users.is_empty() {
+        Vec::new()
+    } else {
+        prepare_systems(&users, config, plugins, files, generation, Some(router))?
+    };
+    Ok(PluginChange { systems, policies })
+}
+
+fn prepare_systems(
+    systems: &[&dyn SystemConfig],
+    config: &Config,
+    plugins: &Plugins,
+    files: &AccessFiles,
+    generation: u32,
+    router: Option<&Router>,
+) -> Result<Vec<PreparedSystem>, BridgeError> {
     let proxy = config
         .outbound_proxy
         .resolve()
@@ -147,11 +212,8 @@ pub fn prepare(
             cause: Cause::Section(error.into()).into(),
         })?;
     let mut prepared = Vec::new();
-    for (_, system) in config.remote_systems.iter() {
-        let describe = |cause: Cause| BridgeError {
-            subject: format!("{} {}", system.kind(), system.name()),
-            cause: cause.into(),
-        };
+    for &system in systems {
+        let describe = |cause: Cause| BridgeError::new(system, cause);
         let configured = system
             .partitioning()
             .map_err(|error| describe(Cause::Section(error.into())))?;

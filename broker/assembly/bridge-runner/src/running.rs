@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use dunlin_auth::ManagedAccess;
+use dunlin_auth::{AccessPolicy, ManagedAccess};
 use dunlin_bridge::{LocalBroker, RemoteSystem, SettingsError, SkipOutcome, StatusSnapshot};
 use dunlin_config::Config;
 use dunlin_router::Partition;
@@ -159,6 +159,11 @@ impl RunningSystem {
         self.connector.apply_config_to_connections(config, terms);
         self.runner.mapper.replace(&next.mapper);
         self.spec.update(&next.spec);
+    }
+
+    /// Replaces the access policy.
+    pub fn set_access(&self, access: AccessPolicy) {
+        self.connector.set_access(access);
     }
 
     /// Replaces the managed access rules.
