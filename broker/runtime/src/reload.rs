@@ -150,7 +150,7 @@ async fn replace_plugin(broker: &Broker, name: &str) -> Result<(), Error> {
     if let Some(configure) = configure_instances {
         configure();
     }
-    admin.cluster.publish_file_digests(&broker.loaded);
+    admin.cluster.publish_plugin_digest(&broker.loaded, name);
     starting.wait_until_subscribed().await;
     Ok(())
 }

@@ -250,6 +250,33 @@ fn differing_files_are_reported_and_each_node_can_refuse_a_change() {
 }
 
 #[test]
+fn reloading_a_plugin_reports_only_its_own_file_as_different() {
+    let nodes = three_nodes_with(NAMES);
+    let files = "access.acl_file = '{dir}/rules'\n\
+                 plugins = [{ name = 'auth', path = '{dir}/auth.wasm', grants.crypto = true, config.key_set = 'main', \
+                 key_sets = [{ name = 'main', secret = 'a-shared-secret-of-at-least-32-bytes' }] }]\n";
+    for node in &nodes {
+        node.write("rules", "topic a\n");
+        write_login_plugin(node, 1);
+        let settings = fs::read_to_string(node.file("dunlin.toml")).expect("settings");
+        node.configure(&format!("{files}{settings}"));
+    }
+    expect_output(&nodes[0], "reload", "");
+    // The invalid configuration comes first, so that the node refuses the reload that it starts by itself.
+    nodes[2].configure("limits.connexions = 1\n");
+    nodes[2].write("rules", "topic b\n");
+    write_login_plugin(&nodes[2], 2);
+
+    let (status, body) = nodes[0].http("POST", "/api/v1/plugins/auth/reload", "");
+    assert_eq!(status, 204, "{body}");
+    let expected = "plugin auth differs between nodes (dunlin-0, dunlin-1; dunlin-2)";
+    WAIT.matching(
+        || get(&nodes[0], "cluster")["troubles"].to_string(),
+        |troubles: &String| troubles.contains(expected) && !troubles.contains("acl_file differs"),
+    );
+}
+
+#[test]
 fn a_node_that_cannot_start_leaves_its_sessions_where_they_are() {
     let token = "managed-0123456789abcdef";
     let [one, _two, mut three] = three_nodes_with(NAMES);

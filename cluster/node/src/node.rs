@@ -494,6 +494,11 @@ impl Node {
         self.metadata.send(MetadataEvent::SetDigests(digests));
     }
 
+    /// Replaces the published digests with these names, and keeps all others.
+    pub fn update_shared_file_digests(&self, digests: BTreeMap<String, [u8; 32]>) {
+        self.metadata.send(MetadataEvent::UpdateDigests(digests));
+    }
+
     /// Reports the condition of this node to the other nodes.
     pub fn set_condition(&self, condition: NodeCondition) {
         self.metadata.send(MetadataEvent::SetCondition(condition));

@@ -139,6 +139,8 @@ impl Cluster {
 
     pub fn publish_file_digests(&self, _: &LoadedConfig) {}
 
+    pub fn publish_plugin_digest(&self, _: &LoadedConfig, _: &str) {}
+
     pub fn report_condition(&self, _: LocalNodeHealth) {}
 
     pub fn disk_reporter(&self) -> impl Fn(DiskState) + Send + use<> {

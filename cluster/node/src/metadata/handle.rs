@@ -30,6 +30,8 @@ pub(crate) enum MetadataEvent {
     RetainedOfReplica(AwaitedReplica, Vec<Message>),
     /// Announces SHA-256 digests, by name, of files that should be the same on all nodes.
     SetDigests(BTreeMap<String, [u8; 32]>),
+    /// Replaces the announced digests with these names, and keeps all others.
+    UpdateDigests(BTreeMap<String, [u8; 32]>),
     /// Reports the condition of this node to the other nodes.
     SetCondition(NodeCondition),
     /// Reports the memory use of this node to the other nodes.

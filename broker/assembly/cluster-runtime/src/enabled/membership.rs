@@ -244,6 +244,16 @@ impl Cluster {
         }
     }
 
+    /// Like [`Cluster::publish_file_digests`], but only replaces the digest of the plugin or connector with this name.
+    pub fn publish_plugin_digest(&self, loaded: &LoadedConfig, name: &str) {
+        if let Some(node) = &self.0
+            && !loaded.is_failover
+        {
+            let digests = problems::plugin_digests(&loaded.local().config, |other| other == name);
+            node.update_shared_file_digests(digests);
+        }
+    }
+
     /// Reports the condition of this broker to the other nodes.
     pub fn report_condition(&self, condition: LocalNodeHealth) {
         if let Some(node) = &self.0 {

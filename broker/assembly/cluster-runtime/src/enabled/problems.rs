@@ -1,7 +1,7 @@
 //! Logs cluster problems when they appear and when they are solved, and gives other nodes the facts to detect them.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -111,21 +111,28 @@ pub fn file_digests(config: &Config) -> BTreeMap<String, [u8; 32]> {
             ))
         }));
     }
-    let plugins = config.plugins.iter();
-    files.extend(plugins.map(|it| (format!("plugin {}", it.name), Some(&it.path))));
-    let connectors = config.remote_systems.connectors.iter();
-    files.extend(connectors.map(|it| (format!("connector {}", it.name), Some(&it.path))));
-    let digest = |file: &PathBuf| {
-        // A built-in plugin differs between versions of Dunlin, which is no problem during an upgrade.
-        if let Some(name) = dunlin_config::plugin_path::builtin_name(file) {
-            return Sha256::digest(name).into();
-        }
-        // Startup rejects unreadable files, so a file that can't be read here was removed or became unreadable later.
-        std::fs::read(file).map_or(MISSING_FILE_DIGEST, |bytes| Sha256::digest(bytes).into())
-    };
     let files = files.into_iter();
-    files
-        .map(|(name, file)| (name, file.map_or(MISSING_FILE_DIGEST, digest)))
+    let digests = files.map(|(name, file)| {
+        (
+            name,
+            file.map_or(MISSING_FILE_DIGEST, |file| file_digest(file)),
+        )
+    });
+    digests.chain(plugin_digests(config, |_| true)).collect()
+}
+
+/// Returns the entries of [`file_digests`] for the plugins and connectors with the selected names.
+pub fn plugin_digests(
+    config: &Config,
+    is_selected: impl Fn(&str) -> bool,
+) -> BTreeMap<String, [u8; 32]> {
+    let plugins = config.plugins.iter();
+    let plugins = plugins.map(|plugin| ("plugin", &plugin.name, &plugin.path));
+    let connectors = config.remote_systems.connectors.iter();
+    let connectors = connectors.map(|connector| ("connector", &connector.name, &connector.path));
+    let all = plugins.chain(connectors);
+    all.filter(|(_, name, _)| is_selected(name.as_str()))
+        .map(|(kind, name, path)| (format!("{kind} {name}"), file_digest(path)))
         .collect()
 }
 
@@ -139,4 +146,13 @@ pub fn setting_digests(config: &Config) -> impl Iterator<Item = (String, [u8; 32
             Sha256::digest(value).into(),
         )
     })
+}
+
+fn file_digest(file: &Path) -> [u8; 32] {
+    // A built-in plugin differs between versions of Dunlin, which is no problem during an upgrade.
+    if let Some(name) = dunlin_config::plugin_path::builtin_name(file) {
+        return Sha256::digest(name).into();
+    }
+    // Startup rejects unreadable files, so a file that can't be read here was removed or became unreadable later.
+    std::fs::read(file).map_or(MISSING_FILE_DIGEST, |bytes| Sha256::digest(bytes).into())
 }

@@ -47,6 +47,7 @@ impl Metadata {
                 self.member.retained_sync.add_replica(replica, messages);
             }
             MetadataEvent::SetDigests(digests) => self.member.digests = digests,
+            MetadataEvent::UpdateDigests(digests) => self.member.digests.extend(digests),
             MetadataEvent::SetCondition(condition) => {
                 self.conditions.record(self.member.node_id(), condition);
             }
