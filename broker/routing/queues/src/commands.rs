@@ -405,6 +405,7 @@ mod tests {
             message: Message::new(parts, &mut Vec::new()),
             number,
             deliveries: 0,
+            is_expired: false,
         }
     }
 

@@ -154,13 +154,8 @@ pub struct Item {
     pub number: u64,
     /// Number of times that the queue has delivered this message, including this delivery. 1 for the first attempt.
     pub deliveries: u32,
-}
-
-impl Item {
-    /// Returns whether the message is only sent because of [`Consumer::wants_expired`]. It then has no deliveries.
-    pub fn is_expired(&self) -> bool {
-        self.deliveries == 0
-    }
+    /// Whether the message has expired, and is only sent because of [`Consumer::wants_expired`].
+    pub is_expired: bool,
 }
 
 /// Returns the MQTT packet ID for a delivery from a queue. `number` is the [`Item::number`] that identifies the

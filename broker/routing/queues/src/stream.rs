@@ -358,7 +358,7 @@ impl Stream {
                 .is_sorted_by(|one, other| one < other),
             "a reader gets each message once, in order"
         );
-        let delivered = items.iter().filter(|item| !item.is_expired());
+        let delivered = items.iter().filter(|item| !item.is_expired);
         self.totals.borrow_mut().delivered += delivered.count() as u64;
         for item in &mut items {
             item.number = self.gaps.reader_offset_of_message(item.number);
@@ -525,7 +525,8 @@ impl Stream {
                 batch.items.push(Item {
                     message,
                     number,
-                    deliveries: u32::from(!is_expired),
+                    deliveries: 1,
+                    is_expired,
                 });
             }
             found += 1;

@@ -30,6 +30,10 @@ const TENANT_REQUEST: u8 = 6;
 /// Last byte of a frame with [`Consumer::wants_expired`] or [`Opened::has_expired`]. Release 0.5.0 doesn't read that far.
 const WITH_EXPIRED: u8 = 1;
 
+/// Kind of frame with messages that each follow their [`Item::is_expired`]. Only a reader with
+/// [`Consumer::wants_expired`] gets it, so release 0.5.0 never does.
+const MESSAGES_WITH_EXPIRED: u8 = 9;
+
 /// Error for bytes that this release cannot decode as a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -137,9 +141,17 @@ impl Frame for FrameToConsumer {
                 }
             }
             FrameToConsumer::Messages { items, next } => {
-                out.put_u8(3);
+                let has_expired = items.iter().any(|item| item.is_expired);
+                out.put_u8(if has_expired {
+                    MESSAGES_WITH_EXPIRED
+                } else {
+                    3
+                });
                 out.put_u64(*next);
                 for item in items {
+                    if has_expired {
+                        out.put_u8(item.is_expired.into());
+                    }
                     put_item(item, now, out);
                 }
             }
@@ -174,12 +186,13 @@ impl Frame for FrameToConsumer {
                 has_last_values: input.try_get_u8()? != 0,
                 has_expired: input.first() == Some(&WITH_EXPIRED),
             }),
-            3 => {
+            kind @ (3 | MESSAGES_WITH_EXPIRED) => {
                 let next = input.try_get_u64()?;
                 let mut items = Vec::new();
                 let mut scratch = Vec::new();
                 while !input.is_empty() {
-                    items.push(get_item(now, input, &mut scratch)?);
+                    let is_expired = kind == MESSAGES_WITH_EXPIRED && input.try_get_u8()? != 0;
+                    items.push(get_item(now, is_expired, input, &mut scratch)?);
                 }
                 FrameToConsumer::Messages { items, next }
             }
@@ -298,7 +311,12 @@ fn put_item(item: &Item, now: WallTime, out: &mut Vec<u8>) {
     }
 }
 
-fn get_item(now: WallTime, input: &mut &[u8], scratch: &mut Vec<u8>) -> Result<Item, InvalidFrame> {
+fn get_item(
+    now: WallTime,
+    is_expired: bool,
+    input: &mut &[u8],
+    scratch: &mut Vec<u8>,
+) -> Result<Item, InvalidFrame> {
     let number = input.try_get_u64()?;
     let deliveries = input.try_get_u32()?;
     let expiry = |left_ms| {
@@ -323,6 +341,7 @@ fn get_item(now: WallTime, input: &mut &[u8], scratch: &mut Vec<u8>) -> Result<I
         message: Message::new(parts, scratch),
         number,
         deliveries,
+        is_expired,
     })
 }
 

@@ -80,7 +80,7 @@ async fn export(
         match read_own(&caller, &mut reader, remaining).await {
             Ok(batch) => {
                 for (partition, item) in batch {
-                    if item.is_expired() {
+                    if item.is_expired {
                         expired += 1;
                         continue;
                     }

@@ -117,6 +117,7 @@ impl DeadLetters {
                     message,
                     number,
                     deliveries: 0,
+                    is_expired: false,
                 });
             }
         }

@@ -401,6 +401,7 @@ impl Schedule {
             message: leased.message.clone(),
             number,
             deliveries: leased.attempts().saturating_add(1),
+            is_expired: false,
         });
         if self.unsent_deliveries > 0 {
             self.unsent_deliveries -= 1;

@@ -83,7 +83,20 @@ fn offers_keep_their_bytes() {
         message: Message::new(parts, &mut Vec::new()),
         number: 3,
         deliveries: 2,
+        is_expired: false,
     }];
+    let expired = Item {
+        is_expired: true,
+        ..items[0].clone()
+    };
+    let item = "0000000000000003 00000002 01 00 0000000000000005 't ' ' 'payload";
+    check(
+        &FrameToConsumer::Messages {
+            items: vec![expired, items[0].clone()],
+            next: 4,
+        },
+        &format!("09 0000000000000004 01 {item} 00 {item}"),
+    );
     let opened = Opened {
         epoch: 1,
         from: 2,
@@ -213,7 +226,7 @@ proptest! {
     /// Most bytes are small, because kinds and lengths are.
     #[test]
     fn random_bytes_are_decoded_safely(
-        kind in 0..7_u8,
+        kind in 0..11_u8,
         rest in prop::collection::vec(prop_oneof![12 => Just(0), 2 => 0..6_u8, 1 => any::<u8>()], 0..80),
     ) {
         let bytes = [vec![kind], rest].concat();
