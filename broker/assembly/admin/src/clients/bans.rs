@@ -440,6 +440,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::peers::replies::NodeReply;
 
     #[test]
     fn bans_of_all_nodes_are_sorted_by_end_kind_and_value() {
