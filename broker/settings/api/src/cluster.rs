@@ -152,8 +152,10 @@ responses! {
         /// Git commit from which the node's program was built; null if unknown. The field is absent if the node didn't
         /// report it.
         pub commit: Option<Option<String>>,
-        /// Node that has the replica of this node's sessions.
+        /// First entry of `replicas`; null if there is none.
         pub copy: Option<Option<String>>,
+        /// Nodes that have a current replica of this node's sessions.
+        pub replicas: Option<Vec<String>>,
         /// `ready`, `unready`, `starting`, `unreachable` or `down`.
         pub status: Option<String>,
         /// Reason why the node is not ready.

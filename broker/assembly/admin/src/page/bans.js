@@ -11,7 +11,7 @@ import { count, moment, shortened, span } from "./words.js";
 /** @typedef {{ kind: string, value: string, reason: string, by: string | null, since_at: number, until_at: number | null, warning?: string }} Ban */
 
 /** Maximum number of bans that are shown, and of characters in a reason or filter. */
-const ROWS = 200, TEXT_LENGTH = 200;
+const ROWS = 200, TEXT_LENGTH = 100;
 
 /** @param {AbortSignal} signal */
 export function bans(signal) {

@@ -86,7 +86,7 @@ const preview = (operation, filter) => callOperation(operation, filter).catch((e
 /** Returns the line below a client's ID in the list. @param {Labels} client */
 export function labelsOf({ attributes = {}, properties = {}, uses_old_password: isOld }) {
   const text = [attributes, properties].flatMap(Object.entries).map((entry) => entry.join("=")).join(", ");
-  return (isOld || text) && h("p.labels", isOld && [icon("warn"), "Old password "], shortened(text, LABELS_LENGTH));
+  return (isOld || text) && h("p.labels", isOld && [icon("warn"), "Old password", text && " · "], shortened(text, LABELS_LENGTH));
 }
 
 /** Lists the attributes and properties of a client. Each leads to all clients that have it. @param {Labels} client */

@@ -96,7 +96,7 @@ function card(node, { nodes, cluster, outages }) {
     ["Clients", count(node.clients)], ["Sessions", count(node.sessions)],
     ["Metadata", cluster && (hasProblem("node_lagging", node.name) ? [icon("warn"), "Lagging"] : [icon("pass"), "Up to date"])],
     ["Uptime", span(node.uptime_seconds)],
-    ["Replica", node.role === "alone" ? null : node.copy ? "on " + node.copy : [icon("warn"), "none yet"]],
+    ["Replicas", node.role === "alone" ? null : node.copy ? "on " + joinNames(node.replicas ?? [node.copy]) : [icon("warn"), "none yet"]],
   ]), waiting.map((queue) => h("p", icon("warn"),
     `${some(queue.messages, "message")} queued for ${queue.node}.`)),
   node.role !== "alone" && (node.state === "draining" ? resume(node) : drain(node)));

@@ -15,7 +15,7 @@ import { link } from "./words.js";
 const TABS = { "": "In effect", managed: "Managed", history: "History" };
 
 export function settings(signal) {
-  const draw = () => views.forEach((one) => one.draw()), search = searchField("Search keys, values, descriptions and authors", draw);
+  const draw = () => views.forEach((one) => one.draw()), search = searchField("Key, value, text or author", draw);
   const tabs = h("div.access-tabs"), originFilter = choice("Show", "origin", ["All", "Changed"], draw), nodes = nodeNames();
   const node = h("select", { "aria-label": "Node", onchange: () => inEffect.update() }, nodes.map((name) => h("option", { value: name }, name)));
   let tab = "";

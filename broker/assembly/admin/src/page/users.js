@@ -69,7 +69,7 @@ export function users(signal) {
     // An earlier search would hide some of the user's rules.
     if (name) ruleText.node.value = "";
     fill(tabs, h("a", { href: "#users", "aria-current": String(!showsRules) }, "Users"),
-      h("a", { href: "#users/rules", "aria-current": String(showsRules && !name) }, "Access rules"));
+      h("a", { href: "#users/rules", "aria-current": String(showsRules) }, "Access rules"));
     filters.replaceChildren(...(showsRules ? [ruleText.node] : [userText.node, ...profiles.nodes]));
     status.draw();
     list.update();

@@ -46,11 +46,13 @@ pub async fn describe_nodes(node: &Node, router: &Router) -> Option<ClusterNodes
         };
         if id == node.id() {
             let store = view.state.store(member.store);
-            let follower =
-                store.and_then(|store| view.state.member(*store.followers.first()?).ok());
+            let followers = store.into_iter().flat_map(|store| &store.followers);
+            let followers = followers.filter_map(|id| view.state.member(*id).ok());
+            let replicas = Vec::from_iter(followers.map(|follower| follower.node.name.clone()));
             own = known;
             own.applied = Some(view.state.last_applied());
-            own.copy = Some(follower.map(|follower| follower.node.name.clone()));
+            own.copy = Some(replicas.first().cloned());
+            own.replicas = Some(replicas);
             continue;
         }
         let peer = peers.iter().find(|peer| peer.node == id);
