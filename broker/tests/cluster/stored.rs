@@ -12,11 +12,12 @@ use dunlin_codec::{
     Connect, Packet, Properties, Property, Publish, Qos, ReasonCode, RetainHandling,
     SubscriptionOptions, Version, Will,
 };
-use dunlin_testkit::{Client, Daemon, Frame, dial, id, properties};
+use dunlin_testkit::{Client, Daemon, Frame, dial, id, properties, run_each_isolated};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::mixed::cluster_of;
+use crate::networks;
 use crate::nodes::{ONE_DISK_SUFFICES, cluster_command, expect_voters, node, own_status};
 use crate::reference::{REFERENCE, reference_binary};
 use crate::replication::expect_replicas;
@@ -360,9 +361,14 @@ fn expect_flows(broker: &Daemon) {
 
 #[test]
 fn data_of_an_earlier_release_is_complete() {
-    for release in RELEASES {
-        expect_everything(&Daemon::prepared(unpacked(release, "alone"), &settings()));
-    }
+    // Each broker waits for the delay of a will.
+    thread::scope(|scope| {
+        for release in RELEASES {
+            scope.spawn(move || {
+                expect_everything(&Daemon::prepared(unpacked(release, "alone"), &settings()));
+            });
+        }
+    });
 }
 
 #[test]
@@ -384,13 +390,6 @@ const PORT: u16 = 17_883;
 /// Client IDs of two sessions in the archived cluster node: one of its own, and one in its replica of another node's
 /// data.
 const SESSIONS: [&str; 2] = ["own", "replicated"];
-
-/// Opens the lock file for the archived clusters. A test that listens on [`PORT`] locks it exclusively, because the
-/// nodes of other tests from the same archive would connect to its processes. Those other tests take a shared lock.
-fn archive_lock() -> File {
-    let path = std::env::temp_dir().join("dunlin-test-archives.lock");
-    File::create(path).expect("a file")
-}
 
 /// Creates the data directory of a cluster node with sessions, the metadata log and a replica of another node. The node
 /// can start without the others.
@@ -482,24 +481,27 @@ fn expect_cluster(directory: TempDir, start: impl FnOnce(TempDir, &str) -> Daemo
     }
 }
 
-fn expect_all_clusters(start: fn(TempDir, &str) -> Daemon) {
-    let lock = archive_lock();
-    lock.lock().expect("a lock");
-    for release in RELEASES {
+/// Checks all releases at the same time, because their nodes mostly wait for the missing members. Each needs [`PORT`],
+/// and so a network of its own.
+fn expect_all_clusters(test: &str, start: fn(TempDir, &str) -> Daemon) {
+    run_each_isolated(test, &RELEASES, |release| {
+        networks::run("ip link set lo up");
         let directory = unpacked(release, "node");
         mark_as_original(directory.path());
         expect_cluster(directory, start);
-    }
+    });
 }
 
 #[test]
 fn a_node_continues_with_data_of_an_earlier_release() {
-    expect_all_clusters(Daemon::prepared);
+    let test = "stored::a_node_continues_with_data_of_an_earlier_release";
+    expect_all_clusters(test, Daemon::prepared);
 }
 
 #[test]
 fn a_node_of_an_earlier_release_survives_kills_during_the_first_start() {
-    expect_all_clusters(Daemon::prepared_after_kills);
+    let test = "stored::a_node_of_an_earlier_release_survives_kills_during_the_first_start";
+    expect_all_clusters(test, Daemon::prepared_after_kills);
 }
 
 /// Creates the archives in `stored` with the binary of the earlier release, and checks that the same binary finds all

@@ -43,7 +43,7 @@ pub use frame::Frame;
 #[cfg(target_os = "linux")]
 pub use mosquitto::Mosquitto;
 #[cfg(target_os = "linux")]
-pub use namespace::run_isolated;
+pub use namespace::{run_each_isolated, run_isolated};
 #[cfg(target_os = "linux")]
 pub use ports::free_port;
 pub use program::{Program, binary, input, installed, script};
