@@ -8,14 +8,16 @@ use serde_json::Value;
 
 use crate::networks::{self, Networks};
 use crate::nodes::{
-    ask_for_session, cluster_command, connect_persistent, own_status, three_nodes, three_nodes_with,
+    ask_for_session, cluster_command, connect_persistent, own_status, request_status, three_nodes,
+    three_nodes_with,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn status(at: &Daemon) -> Vec<Value> {
-    let status = cluster_command(at, &["status", "--json"]);
-    let status: Value = serde_json::from_str(&status).expect("JSON");
+    let (code, text) = request_status(at);
+    assert_eq!(code, 200, "{text}");
+    let status: Value = serde_json::from_str(&text).expect("JSON");
     status["nodes"].as_array().expect("nodes").clone()
 }
 
