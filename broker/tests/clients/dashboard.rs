@@ -5,7 +5,7 @@ use std::process::Command;
 
 use dunlin_testkit::http::{HttpServer, ServerAction, response};
 use dunlin_testkit::tls::Identity;
-use dunlin_testkit::{Daemon, Program, Wait, installed, script};
+use dunlin_testkit::{Daemon, Program, Wait, installed, plugin_code, script};
 use tempfile::TempDir;
 
 use crate::broker::{Broker, dunlin_command, passwd, temp_dir};
@@ -170,6 +170,7 @@ fn the_dashboard_shows_the_usage_of_tenants() {
 #[test]
 fn the_dashboard_changes_settings_and_previews_rules() {
     let directory = temp_dir();
+    plugin_code::provide(&directory.path().join("dunlin-data/plugins"));
     let file = directory.path().join("dunlin.toml");
     let settings = tokens_for_roles() + "tenants = [{ name = 'zenith' }]\n";
     let (broker, url) = Broker::with_dashboard(directory, &settings);

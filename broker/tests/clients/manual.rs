@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use dunlin_testkit::{Program, binary, free_port, script};
+use dunlin_testkit::{Program, binary, free_port, plugin_code, script};
 
 use crate::broker::{Broker, dunlin_command, temp_dir};
 use crate::mosquitto::{publish, received_messages, subscribe};
@@ -161,6 +161,9 @@ fn the_examples_of_each_page_work_on_their_own() {
             continue;
         };
         let directory = temp_dir();
+        if examples.contains("builtin:") {
+            plugin_code::provide(&directory.path().join("dunlin-data/plugins"));
+        }
         let mut shell = Command::new("bash");
         shell
             .args([

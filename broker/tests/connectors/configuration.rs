@@ -1,9 +1,10 @@
 //! Errors in the configuration of a connector, and its permissions.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
-use dunlin_testkit::{Daemon, LISTENER, binary};
+use dunlin_testkit::{Daemon, LISTENER, binary, plugin_code};
 
 use crate::database::Database;
 use crate::{connector, publish, state};
@@ -11,10 +12,15 @@ use crate::{connector, publish, state};
 /// Runs `dunlin check`. Returns whether the configuration is valid, and the output.
 fn check(toml: &str) -> (bool, String) {
     let directory = tempfile::tempdir().expect("a directory");
-    fs::write(directory.path().join("dunlin.toml"), toml).expect("written");
+    check_in(directory.path(), toml)
+}
+
+/// Like [`check`], in a directory that may contain other files.
+fn check_in(directory: &Path, toml: &str) -> (bool, String) {
+    fs::write(directory.join("dunlin.toml"), toml).expect("written");
     let mut command = Command::new(binary());
     command.args(["check", "--config", "dunlin.toml"]);
-    let output = command.current_dir(&directory).output().expect("it runs");
+    let output = command.current_dir(directory).output().expect("it runs");
     let text = [output.stdout, output.stderr].concat();
     (
         output.status.success(),
@@ -66,6 +72,9 @@ fn invalid_connectors_are_explained() {
         crate::dist("acl-pattern")
     );
     let shared = with("incoming_topics = [\"in\"]").replace("[\"t\"]", "[\"$share/g/t\"]");
+    // Without a cache, most of the checks would compile the plugin again.
+    let directory = tempfile::tempdir().expect("a directory");
+    plugin_code::provide(&directory.path().join("dunlin-data/plugins"));
     for (toml, expected) in [
         (valid.replace("topics = [\"t\"]", ""), "or incoming_topics"),
         (valid.replace("[\"t\"]", "[\"a/#/b\"]"), "topics[0]"),
@@ -93,7 +102,7 @@ fn invalid_connectors_are_explained() {
         (no_connector, "is no connector"),
         (as_plugin.clone(), "configure it in [[connectors]]"),
     ] {
-        let (is_valid, report) = check(&toml);
+        let (is_valid, report) = check_in(directory.path(), &toml);
         assert!(!is_valid && report.contains(expected), "{toml}\n{report}");
     }
 }
