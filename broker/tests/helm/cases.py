@@ -128,10 +128,11 @@ def lints():
     # Only changes of keys that are read at startup may restart the pods.
     values = {"config.limits.packet_size": 1000}
     annotation = lambda values: pod_template(values)["metadata"]["annotations"]["checksum/static-config"]
-    assert annotation(values) == annotation({}), "a key that supports reloads restarts the pods"
+    unchanged = annotation({})
+    assert annotation(values) == unchanged, "a key that supports reloads restarts the pods"
     for key, default in re.findall(r"\| `([a-z_.0-9]+)` \| .*? \| `(.*?)` \| restart \|", reference):
         if not CHART_KEYS.match(key):
-            assert annotation({f"config.{key}": json.loads(default)}) != annotation({}), f"{key} requires a restart, but the pods do not restart"
+            assert annotation({f"config.{key}": json.loads(default)}) != unchanged, f"{key} requires a restart, but the pods do not restart"
     for key in re.findall(r"^\| `([^`]+)`", reference, re.MULTILINE):
         if CHART_KEYS.match(key):
             assert f"config.{key} is managed by the chart: " in refusal(HELM, "template", CHART, "--set", f"config.{key}=a")
@@ -182,7 +183,7 @@ def upgrade(cluster, values):
     look = ["--kubeconfig", cluster.kubeconfig, "--dry-run=server", "-n", NAMESPACE, *arguments(values)]
     text = run(HELM, "template", "dunlin", CHART, "--is-upgrade", *look)
     notes = run(HELM, "install", "dunlin", CHART, "--disable-openapi-validation", *look)
-    objects = [object for object in yaml.safe_load_all(text) if object]
+    objects = [object for object in yaml.load_all(text, yaml.CSafeLoader) if object]
     return {(object["kind"], object["metadata"]["name"]): object for object in objects}, notes
 
 
