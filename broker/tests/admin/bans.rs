@@ -101,6 +101,21 @@ fn a_question_names_the_ban_that_would_be_replaced() {
 }
 
 #[test]
+fn a_ban_is_not_lifted_in_place_of_the_one_that_it_has_replaced() {
+    let daemon = Daemon::with("");
+    let ban = |reason: &str| {
+        let body = json!({ "kind": "client", "value": "pump", "reason": reason });
+        succeed(&daemon, "POST", "bans", &body);
+        let listed = bans(&daemon).remove(0);
+        listed.get("version").unwrap_or(&listed["since_at"]).clone()
+    };
+    for (seen, expected) in [(ban("floods"), 409), (ban("stolen"), 200)] {
+        let path = format!("bans/client/pump?if_version={seen}");
+        assert_eq!(request(&daemon, "DELETE", &path, &Value::Null).0, expected);
+    }
+}
+
+#[test]
 fn a_banned_user_is_disconnected_and_others_are_not() {
     let daemon = Daemon::with("");
     let as_user = |client_id, name| Connect {

@@ -104,6 +104,35 @@ fn a_token_is_shown_once_survives_a_crash_and_can_be_revoked() {
 }
 
 #[test]
+fn a_revocation_spares_another_token_of_the_same_name() {
+    let broker = Daemon::with("");
+    create(&broker, &json!({ "name": "backend", "role": "read" }));
+    let listed = get(&broker, "tokens");
+    let mut tokens = listed["tokens"].as_array().expect("a list").iter();
+    let date = tokens
+        .find_map(|token| token["created_at"].as_u64())
+        .expect("a managed token");
+    for (seen, expected) in [(date - 1, 409), (date, 200), (date, 404)] {
+        let path = format!("tokens/backend?if_created_at={seen}");
+        assert_eq!(request(&broker, "DELETE", &path, &Value::Null).0, expected);
+    }
+}
+
+#[test]
+fn filters_of_tokens_and_rules_that_look_like_typing_errors_get_a_warning() {
+    let broker = Daemon::with("");
+    let token = json!({ "name": "backend", "role": "publish", "topics": ["a/b, c/d"] });
+    let rule = json!({ "clients": "all", "access": "read", "topic": "a/b, c/d" });
+    for (path, body) in [("tokens", token), ("acl?confirm=true", rule)] {
+        let created = succeed(&broker, "POST", path, &body);
+        assert!(
+            created["warnings"].to_string().contains("a comma"),
+            "{path}"
+        );
+    }
+}
+
+#[test]
 fn invalid_tokens_are_refused() {
     let broker = Daemon::with(TENANTS);
     for (expected, body) in [

@@ -444,3 +444,60 @@ fn names_with_an_unknown_tenant_get_a_warning() {
         );
     }
 }
+
+#[test]
+fn an_import_does_only_what_its_preview_has_shown() {
+    let daemon = Daemon::with("");
+    succeed(&daemon, "POST", "users", &user("ada"));
+    let path = "access/users/read?generate=true&replace=true";
+    let read = succeed(
+        &daemon,
+        "POST",
+        path,
+        &user_file("name,password\nada,\nbob,\n"),
+    );
+    assert_eq!(read["existing"], json!(["ada"]));
+    let records = json!({ "users": read["users"], "replace_only": read["existing"] });
+    let import = || {
+        request(
+            &daemon,
+            "POST",
+            "access/users/import?replace=true",
+            &records,
+        )
+        .0
+    };
+
+    succeed(&daemon, "POST", "users", &user("bob"));
+    assert_eq!(import(), 409);
+    log_in(&daemon, "bob");
+    for name in ["users/ada", "users/bob"] {
+        succeed(&daemon, "DELETE", name, &Value::Null);
+    }
+    assert_eq!(import(), 409);
+    succeed(&daemon, "POST", "users", &user("ada"));
+    assert_eq!([import(), import()], [200, 200]);
+}
+
+#[test]
+fn a_change_fails_if_the_user_has_another_date_than_the_caller_has_seen() {
+    let daemon = Daemon::with("");
+    succeed(&daemon, "POST", "users", &user("ada"));
+    for (method, body) in [
+        ("POST", json!({ "generate": true })),
+        ("PATCH", json!({ "attributes": { "site": "a" } })),
+        ("DELETE", Value::Null),
+    ] {
+        let date = get(&daemon, "users/ada")["changed_at"]
+            .as_u64()
+            .expect("a date");
+        for (seen, expected) in [(date - 1, 409), (date, 200)] {
+            let path = format!("users/ada?if_changed_at={seen}");
+            assert_eq!(
+                request(&daemon, method, &path, &body).0,
+                expected,
+                "{method}"
+            );
+        }
+    }
+}

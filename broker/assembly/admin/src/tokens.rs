@@ -5,7 +5,8 @@ use std::time::SystemTime;
 
 use dunlin_api::ErrorCode;
 use dunlin_api::tokens::{
-    ApiToken, ApiTokenCreated, ApiTokenDeleted, ApiTokens, MAX_NAME_BYTES, NewApiToken, ROLES,
+    ApiToken, ApiTokenCreated, ApiTokenDeleted, ApiTokens, IF_CREATED_AT, MAX_NAME_BYTES,
+    NewApiToken, ROLES,
 };
 use dunlin_audit::notes;
 use dunlin_catalog::tokens::{AddTokenError, TokenRecord};
@@ -17,6 +18,7 @@ use dunlin_text::timestamps::unix_millis;
 use sha2::{Digest, Sha256};
 
 use crate::access::change::{commit_failure, wait_for_other_nodes};
+use crate::access::rules::typing_advice;
 use crate::call::Call;
 use crate::http::reply::{self, Answer, Reply};
 use crate::oidc::secrets::random;
@@ -92,11 +94,18 @@ pub async fn create(call: &Call, request: NewApiToken) -> Answer<ApiTokenCreated
     };
     let missing = change(call, add).await?;
     log(call, "create token", &wanted.name);
+    let warnings = Vec::from_iter(
+        record
+            .topics
+            .iter()
+            .filter_map(|topic| typing_advice(topic)),
+    );
     Ok(ApiTokenCreated {
         name: wanted.name,
         token,
         expires_at,
         missing,
+        warnings: (!warnings.is_empty()).then_some(warnings),
     })
 }
 
@@ -107,7 +116,17 @@ pub async fn delete(call: &Call) -> Answer<ApiTokenDeleted> {
         Some(own) if !given.ends_with(&format!("@{own}")) => format!("{given}@{own}"),
         _ => given.to_owned(),
     };
+    let expected: Option<u64> = call.number(IF_CREATED_AT.name);
     let remove = |next: &mut Catalog| {
+        if let Some(expected) = expected
+            && let Some(token) = next.tokens().remove(&name)
+            && token.created_at != expected
+        {
+            return Err(reply::conflict(&format!(
+                "someone else has replaced the token {name:?} at {} UTC: check the new one and start again",
+                format_utc(token.created_at)
+            )));
+        }
         if next.remove_token(&name) {
             return Ok(());
         }

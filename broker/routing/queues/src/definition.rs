@@ -319,7 +319,8 @@ impl Default for QueueSettings {
     }
 }
 
-fn topic_warning(filter: &str) -> Option<String> {
+/// Returns a warning if a topic filter looks like a typing error.
+pub fn topic_warning(filter: &str) -> Option<String> {
     let problem = if filter.contains(',') {
         "a comma; list each filter separately"
     } else if filter.split('/').any(|level| level.trim() != level) {

@@ -57,6 +57,7 @@ pub use annotation::{
 pub use commands::STATUS_TIMEOUT;
 pub use definition::{
     Catalog, Definition, FeedId, FeedKind, InvalidKey, InvalidName, Key, QueueSettings, Settings,
+    topic_warning,
 };
 pub use dunlin_journal::Cursor;
 pub use failures::{FailedDelivery, explain_failure};

@@ -46,7 +46,7 @@ pub const SET_PASSWORD: Operation<NewPassword, PasswordChanged> = Operation::pos
 )
 .role(Role::Admin)
 .open_to_tenants()
-.parameters(&[VERSION]);
+.parameters(&[VERSION, IF_CHANGED_AT]);
 
 pub const CHANGE_USER: Operation<UserChanges, AccessChanged> = Operation::patch(
     "update_user",
@@ -55,7 +55,7 @@ pub const CHANGE_USER: Operation<UserChanges, AccessChanged> = Operation::patch(
 )
 .role(Role::Admin)
 .open_to_tenants()
-.parameters(&[VERSION]);
+.parameters(&[VERSION, IF_CHANGED_AT]);
 
 pub const DELETE_USER: Operation<(), UserDeleted> = Operation::delete(
     "delete_user",
@@ -64,7 +64,7 @@ pub const DELETE_USER: Operation<(), UserDeleted> = Operation::delete(
 )
 .role(Role::Admin)
 .open_to_tenants()
-.parameters(&[VERSION]);
+.parameters(&[VERSION, IF_CHANGED_AT]);
 
 pub const RULES: Operation<(), Rules> = Operation::get(
     "list_rules",
@@ -91,6 +91,10 @@ pub const DELETE_RULE: Operation<(), AccessChanged> =
 pub const VERSION: Parameter = Parameter::number(
     "version",
     "Fail with 409 unless users and rules have this version; without it, the change applies to the newest version",
+);
+pub const IF_CHANGED_AT: Parameter = Parameter::number(
+    "if_changed_at",
+    "Fail with 409 unless `changed_at` of the user has this value, or is missing and this is 0",
 );
 const AWAITED_VERSION: Parameter = Parameter::number(
     "version",

@@ -37,7 +37,7 @@ pub const ADD_MATCHING: Operation<BanTerms, BanSet> = Operation::post(
 pub const LIFT: Operation<(), BanLifted> =
     Operation::delete("delete_ban", "bans/{kind}/{value}", "Lift a ban")
         .open_to_tenants()
-        .parameters(&[AUTOMATIC, PATTERN]);
+        .parameters(&[AUTOMATIC, PATTERN, IF_VERSION]);
 
 pub const LIFT_MATCHING: Operation<(), BanLifted> = Operation::delete(
     "unban_clients",
@@ -58,6 +58,10 @@ pub const ALL: Parameter = Parameter::flag(
 );
 pub const AUTOMATIC: Parameter =
     Parameter::flag("automatic", "Lift the ban only if it is automatic");
+pub const IF_VERSION: Parameter = Parameter::number(
+    "if_version",
+    "Fail with 409 if the ban is a manual one with another `version`, or without one, another `since_at`",
+);
 pub const PATTERN: Parameter = Parameter::flag(
     "pattern",
     "Lift the ban that was set with this kind, this value and `pattern: true`",

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{date, read_date};
 use crate::operation::{Operation, Role};
+use crate::parameter::Parameter;
 
 pub const LIST: Operation<(), ApiTokens> = Operation::get(
     "list_tokens",
@@ -30,7 +31,13 @@ pub const DELETE: Operation<(), ApiTokenDeleted> = Operation::delete(
     "Revoke a managed token, and end its open requests",
 )
 .role(Role::Admin)
-.open_to_tenants();
+.open_to_tenants()
+.parameters(&[IF_CREATED_AT]);
+
+pub const IF_CREATED_AT: Parameter = Parameter::number(
+    "if_created_at",
+    "Fail with 409 unless `created_at` of the token has this value",
+);
 
 /// Names of all roles.
 pub const ROLES: [&str; 7] = [
@@ -109,6 +116,9 @@ responses! {
         pub expires_at: Option<u64>,
         /// Nodes that have not confirmed the change yet.
         pub missing: Vec<String>,
+    } optional {
+        /// Notes about topic filters that look like typing errors.
+        pub warnings: Option<Vec<String>>,
     }
 
     /// Result of revoking a token.

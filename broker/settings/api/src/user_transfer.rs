@@ -116,6 +116,9 @@ pub struct UserRecords {
     )]
     #[schemars(range(max = u32::MAX))]
     pub keep_old_seconds: Option<u32>,
+    /// `existing` of a preview. The import fails with 409 if it would change another existing user, or create one of these.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replace_only: Option<BTreeSet<String>>,
 }
 
 /// CSV or JSON file of users.
@@ -140,6 +143,8 @@ pub struct UserFileRead {
     pub counts: ImportCounts,
     /// Number of existing users that were left out.
     pub skipped: usize,
+    /// Names of the existing users that the import would change, for its field `replace_only`.
+    pub existing: Vec<String>,
     /// Records to import. Empty if there are errors, or if the import would change nothing.
     pub users: Vec<UserRecord>,
     /// Passwords of the file. Their records need a `password_hash` from `access/users/hash` before the import.

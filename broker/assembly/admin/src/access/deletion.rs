@@ -10,7 +10,7 @@ use dunlin_catalog::rules::DEFAULT_DENY_TOPIC;
 use dunlin_managed::catalog::leftovers;
 
 use super::status::Scope;
-use super::users::name_of_user_to_change;
+use super::users::{check_user_to_change, name_of_user_to_change};
 use super::{change, tenant_checks, token_checks};
 use crate::call::Call;
 use crate::http::reply::{self, Answer};
@@ -22,10 +22,10 @@ pub async fn delete_one(call: &Call) -> Answer<UserDeleted> {
     let names = BTreeSet::from([name.clone()]);
     let rules = || leftovers::plan_rule_removal(&scope.policies, names.clone());
     let edit = Edit::DeleteUser {
-        name,
+        name: name.clone(),
         rules: rules(),
     };
-    let check = |base: &Catalog| token_checks::check_users(call, base, &names);
+    let check = |base: &Catalog| check_user_to_change(call, base, &name);
     let (base, change) = change::commit(call, &edit, check).await?;
     let (deleted_rules, warnings) = describe_rules(call, &scope, &base, &names, &rules());
     Ok(UserDeleted {

@@ -83,6 +83,7 @@ async fn preview(call: &Call, mut sheet: Sheet) -> Answer<UserFileRead> {
         effects: plan.effects,
         counts: plan.counts,
         skipped: listed - sheet.rows.len(),
+        existing: plan.existing,
         ..UserFileRead::default()
     };
     if read.errors.is_empty() && read.counts.has_changes() {
@@ -132,6 +133,7 @@ async fn check(call: &Call, sheet: &mut Sheet) -> Answer<ImportPlan> {
     let records = UserRecords {
         users,
         keep_old_seconds: None,
+        replace_only: None,
     };
     transfer::check(call, records).await
 }

@@ -9,6 +9,7 @@ use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
 use dunlin_catalog::rules::rule_record;
 use dunlin_listeners::listeners_with_acl_file;
+use dunlin_queues::topic_warning;
 
 use super::change;
 use super::listing::Listing;
@@ -126,7 +127,13 @@ pub fn warnings_for_new_rule(
     let warning = unmanaged.and_then(|user| advice_for_unmanaged_user(scope, user));
     let mut warnings = Vec::from_iter(short_name.or(warning));
     warnings.extend(advice_for(call, others, rule));
+    warnings.extend(typing_advice(&rule.topic));
     warnings
+}
+
+/// Returns advice if the topic filter of a rule or token looks like a typing error.
+pub fn typing_advice(filter: &str) -> Option<String> {
+    topic_warning(filter).map(|warning| format!("Possible typing error: {warning}."))
 }
 
 fn advice_for_unmanaged_user(scope: &Scope, user: &str) -> Option<String> {

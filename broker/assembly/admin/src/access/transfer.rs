@@ -53,6 +53,7 @@ struct Import {
     /// Generated passwords by user name.
     passwords: BTreeMap<String, String>,
     keep_old: Option<Duration>,
+    replace_only: Option<BTreeSet<String>>,
     superusers: Superusers,
     /// Average size in the catalog of the users with a hash, which are all that can be new.
     bytes_each: usize,
@@ -67,6 +68,11 @@ pub async fn import(call: &Call, records: UserRecords) -> Answer<UsersImported> 
     let check = |base: &Catalog| {
         token_checks::check_users(call, base, import.users.keys())?;
         let plan = plan(&scope, base, &import);
+        if let Some(name) = import.differs_from_preview(base, &plan) {
+            return Err(reply::conflict(&format!(
+                "someone else has created, changed or deleted user {name:?} since the preview: review the import again"
+            )));
+        }
         let checked = match plan.in_files.first() {
             Some(User {
                 name,
@@ -123,6 +129,19 @@ impl Import {
         }
     }
 
+    /// Returns a user that the import would treat differently than `replace_only` allows.
+    fn differs_from_preview<'a>(
+        &'a self,
+        base: &Catalog,
+        plan: &'a ImportPlan,
+    ) -> Option<&'a String> {
+        let expected = self.replace_only.as_ref()?;
+        let overwritten = plan.existing.iter().find(|name| !expected.contains(*name));
+        // Only the imported names are known to be the caller's own.
+        let mut names = self.users.keys();
+        overwritten.or_else(|| names.find(|name| expected.contains(*name) && !base.has_user(name)))
+    }
+
     /// Checks the limits for `added` new users, and for the attributes of the existing users in `plan`.
     fn check_limits(
         &self,
@@ -148,6 +167,7 @@ async fn validate(call: &Call, scope: &Scope, records: UserRecords) -> Answer<Im
     let mut import = Import {
         superusers: superusers(call, scope, &records)?,
         keep_old: profiles::overlap(records.keep_old_seconds),
+        replace_only: records.replace_only,
         ..Import::default()
     };
     if records.users.len() > MAX_USERS_PER_IMPORT {

@@ -5,14 +5,14 @@ use std::time::SystemTime;
 
 use dunlin_api::ErrorCode;
 use dunlin_api::access::{
-    AccessChanged, AccessPage, NewPassword, NewUser, PasswordChanged, User, UserAdded, UserChanges,
-    UserCreated, Users,
+    AccessChanged, AccessPage, IF_CHANGED_AT, NewPassword, NewUser, PasswordChanged, User,
+    UserAdded, UserChanges, UserCreated, Users,
 };
 use dunlin_auth::AccessPolicy;
 use dunlin_catalog::Catalog;
 use dunlin_catalog::edit::Edit;
 use dunlin_catalog::profiles::ScannedUser;
-use dunlin_text::timestamps::unix_millis;
+use dunlin_text::timestamps::{format_utc, unix_millis};
 use dunlin_topic::tenant;
 
 use super::listing::Listing;
@@ -244,6 +244,21 @@ pub(super) async fn name_of_user_to_change(call: &Call, scope: &Scope) -> Answer
     Ok(name)
 }
 
+/// Checks that the caller may change a user of `base`, and that nobody has changed it since the caller has read it.
+pub(super) fn check_user_to_change(call: &Call, base: &Catalog, name: &str) -> Answer<()> {
+    token_checks::check_users(call, base, [&name.to_owned()])?;
+    let changed_at = base.profile(name).changed_at.unwrap_or(0);
+    let expected: Option<u64> = call.number(IF_CHANGED_AT.name);
+    if expected.is_none_or(|expected| expected == changed_at) {
+        return Ok(());
+    }
+    Err(reply::conflict(&format!(
+        "someone else has created user {name:?}, or changed its password, attributes or expiry, at {} UTC: check the \
+         user and start again",
+        format_utc(changed_at)
+    )))
+}
+
 pub async fn set_password(call: &Call, request: NewPassword) -> Answer<PasswordChanged> {
     let scope = Scope::for_caller(call);
     let name = name_of_user_to_change(call, &scope).await?;
@@ -256,7 +271,7 @@ pub async fn set_password(call: &Call, request: NewPassword) -> Answer<PasswordC
         keep_old,
         now_ms,
     };
-    let check = |base: &Catalog| token_checks::check_users(call, base, [&name]);
+    let check = |base: &Catalog| check_user_to_change(call, base, &name);
     let (_, change) = change::commit(call, &edit, check).await?;
     let catalog = call.admin.catalog.current();
     Ok(PasswordChanged {
@@ -280,7 +295,7 @@ pub async fn patch(call: &Call, changes: UserChanges) -> Answer<AccessChanged> {
         now_ms: unix_millis(SystemTime::now()),
     };
     let check = |base: &Catalog| {
-        token_checks::check_users(call, base, [&name])?;
+        check_user_to_change(call, base, &name)?;
         if adds_attributes {
             limits
                 .check_memory(base, 0, growth)

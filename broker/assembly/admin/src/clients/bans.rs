@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use dunlin_api::ErrorCode;
 use dunlin_api::bans::{
-    ADD, ADD_MATCHING, ALL, AUTOMATIC, BanLifted, BanQuestion, BanSet, BanTerms, Bans, LIFT,
-    MAX_REASON_CHARACTERS, MAX_VALUE_CHARACTERS, PATTERN, Request,
+    ADD, ADD_MATCHING, ALL, AUTOMATIC, BanLifted, BanQuestion, BanSet, BanTerms, Bans, IF_VERSION,
+    LIFT, MAX_REASON_CHARACTERS, MAX_VALUE_CHARACTERS, PATTERN, Request,
 };
 use dunlin_api::clients::CONFIRM;
 use dunlin_catalog::{CommitError, shorten_author};
@@ -323,6 +323,15 @@ pub async fn lift_matching(call: &Call) -> Answer<BanLifted> {
 async fn lift_target(call: &Call, target: &BanTarget) -> Answer<BanLifted> {
     check_change(call, target).await?;
     let admin = &call.admin;
+    let expected: Option<u64> = call.number(IF_VERSION.name);
+    if let Some(expected) = expected
+        && let Some(ban) = admin.admissions.bans().manual(target)
+        && !ban.is_expired(admin.router.now().wall)
+        && ban.version != expected
+    {
+        let what = "someone else has replaced this ban: check the new one and start again";
+        return Err(reply::conflict(what));
+    }
     let mut warnings = Vec::new();
     let only_automatic = call.flag(AUTOMATIC.name) == Some(true);
     let is_manual = admin.admissions.bans().manual(target).is_some();

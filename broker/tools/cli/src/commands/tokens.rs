@@ -6,7 +6,7 @@ use dunlin_api::tokens::{
 use dunlin_text::timestamps::format_utc;
 
 use super::api_client::calls::call_and_show;
-use super::output::{cell, name_cell, names, pending_nodes};
+use super::output::{cell, name_cell, names, pending_nodes, warning_lines};
 use super::table::{Column, format_items_or};
 use super::users::parse_expiry;
 use crate::arguments::TokensCommand;
@@ -68,8 +68,9 @@ fn describe_created(created: ApiTokenCreated) -> String {
         format!(", valid until {} UTC", format_utc(end))
     });
     eprint!(
-        "Created {}{end}. Store the token now, because it can't be shown again.\n{}",
+        "Created {}{end}. Store the token now, because it can't be shown again.\n{}{}",
         cell(&created.name),
+        warning_lines(&created.warnings.unwrap_or_default()),
         pending_nodes(&created.missing)
     );
     format!("{}\n", cell(&created.token))

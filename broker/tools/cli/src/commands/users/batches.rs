@@ -260,6 +260,7 @@ fn request_body<'a>(
     let records = UserRecords {
         users,
         keep_old_seconds: options.keep_old,
+        replace_only: None,
     };
     Ok((records, table))
 }
