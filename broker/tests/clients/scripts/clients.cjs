@@ -132,7 +132,7 @@ async function actOnFirmware(page) {
   await page.open(url + "#clients/cp-1");
   await page.click(".panel a", "fw=1.2");
   await page.shows(/2 clients: 2 connected[^]*cp-2\s+fw=1\.2/);
-  await ask(page, "Disconnect all matching", /property=fw=1\.2[^]*2 matching clients, 2 connected/);
+  await ask(page, "Disconnect all matching", /property=fw=1\.2[^]*2 matching clients, 2 connected\. Those that match when you confirm/);
   await confirm(page, "2 clients disconnected.");
   await page.shows("No matching clients.");
   await ask(page, "Ban all matching", "0 matching clients");
@@ -151,7 +151,14 @@ async function findOldPasswords(page) {
   await connect("tablet", { username: "ada", password: "the-old-password" });
   await post("users/ada", { password: "the-new-password", keep_old_seconds: 600 });
   await page.open(url + "#clients?uses_old_password=true&attribute=site%3Dn*");
-  await page.shows(/\b1 client:[^]*tablet\s+Old password\s+site=north/);
+  await page.shows(/\b1 client:[^]*tablet\s+Old password · site=north/);
+  await page.enter("Attribute, such as site=north", "site=north");
+  await click(page, "Connected");
+  await page.until("the filter in the address", () => /attribute=site%3Dnorth.*state=connected/.test(location.hash));
+  await page.call(() => document.querySelector("main").replaceChildren());
+  await page.send("Page.reload");
+  await page.until("the same filter", () => document.querySelector("[name=attribute]").value === "site=north"
+    && document.querySelector("[name=state]:checked").value === "Connected");
   await page.click("main a", "tablet");
   await page.shows(/Password\s+Old password[^]*Attributes\s+site=north/);
 }

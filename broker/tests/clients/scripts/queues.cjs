@@ -20,6 +20,8 @@ const enabled = (page) => page.call(() => [...new Set([...document.querySelector
 const changeAsColleague = (page, patch) => page.call(async (body) => {
   await fetch("api/v1/queues/jobs", { method: "PATCH", headers: { Authorization: "Bearer " + sessionStorage.getItem("token") }, body });
 }, JSON.stringify(patch));
+const connectFailingWorker = () => mqtt.connectAsync(broker, { clientId: "resizer", protocolVersion: 5,
+  customHandleAcks: (topic, payload, packet, answer) => answer(UNSPECIFIED_ERROR) });
 const confirm = (page) => page.click("dialog .main");
 
 async function logIn(page, role, address) {
@@ -79,8 +81,7 @@ async function fail(page, publisher) {
     await publisher.publishAsync(`jobs/${i}`, `{"image":"<b>${i}</b>"}`, { qos: 1, properties: { userProperties: { tenant: "north" } } });
   }
   await page.shows(new RegExp(`jobs\\s+2 topic filters\\s+${FAILURES}\\s[^]*No workers`));
-  const worker = await mqtt.connectAsync(broker, { clientId: "resizer", protocolVersion: 5,
-    customHandleAcks: (topic, payload, packet, answer) => answer(UNSPECIFIED_ERROR) });
+  const worker = await connectFailingWorker();
   await diagnose(page, worker);
   await page.open(`${url}?admin#queues/jobs`);
   await page.shows(new RegExp(`${FAILURES} dead letters[^]*resizer\\s+0 in flight`));
@@ -109,6 +110,12 @@ async function repair(page) {
   await page.activate("Retry jobs/1");
   await page.shows("1 dead letter moved to the queue.");
   await page.shows("jobs/26");
+  const isInRow = (topic) => page.until(`the focus on ${topic}`, (topic) => document.activeElement.matches("li")
+    && document.activeElement.querySelector("code").textContent === topic, topic);
+  await isInRow("jobs/2");
+  await page.tabTo("Retry jobs/3");
+  await page.press("j");
+  await isInRow("jobs/4");
   await page.click(".pager button", "Next");
   await page.shows("jobs/28");
   await page.activate("Delete jobs/27");
@@ -123,10 +130,21 @@ async function repair(page) {
   assert.deepEqual([messages, dead], [1, FAILURES - 3]);
 }
 
-async function operate(page) {
+async function operate(page, publisher) {
   await logIn(page, "operate", "queues/jobs/dead-letters");
   await page.click("button", "Retry all …");
   await page.shows(`This moves ${FAILURES - 3} dead letters`);
+  // A dead letter that arrives after the question stays.
+  await publisher.publishAsync("jobs/late", "", { qos: 1 });
+  const worker = await connectFailingWorker();
+  await worker.subscribeAsync("$queue/jobs/jobs/late", { qos: 1 });
+  await page.shows(`of ${FAILURES - 2}`);
+  await worker.endAsync();
+  await confirm(page);
+  await page.shows(`${FAILURES - 3} dead letters moved`);
+  await page.shows("jobs/late");
+  await page.click("button", "Delete all …");
+  await page.shows("This deletes 1 dead letter,");
   await confirm(page);
   await page.shows("No dead letters.");
   await page.activate("jobs");
@@ -134,6 +152,7 @@ async function operate(page) {
   assert.deepEqual(await enabled(page), ["Purge …"]);
   await page.activate("Purge jobs");
   await page.shows(`This deletes ${FAILURES - 2} waiting messages`);
+  await page.shows("Messages that arrive until you confirm are included too.");
   await confirm(page);
   await page.shows(`${FAILURES - 2} messages deleted.`);
 }
@@ -155,6 +174,12 @@ async function remove(page, publisher) {
   await page.shows("The queue jobs was changed.");
   await page.activate("Delete jobs");
   await page.shows(/This deletes \d+ messages\./);
+  await changeAsColleague(page, { add_topics: ["other/#"] });
+  await confirm(page);
+  await page.shows("Someone else has changed or replaced jobs");
+  await page.click("dialog button", "Cancel");
+  await page.until("no dialog", () => !document.querySelector("dialog"));
+  await page.click(".panel button", "Delete");
   await confirm(page);
   await page.shows(/The queue jobs was deleted with \d+ messages/);
   await page.until("one queue", () => document.querySelector("tbody").rows.length === 1 && document.querySelector(".panel").hidden);

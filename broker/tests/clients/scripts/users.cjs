@@ -67,6 +67,7 @@ async function addUser(page) {
   await page.until("one user", () => document.querySelectorAll("main tr[data-id]").length === 1);
   await page.shows("nevada");
   await set(page, "main input[type=search]", "");
+  await page.shows(/\bada\s+Managed/);
 }
 
 async function changeRules(page) {
@@ -106,6 +107,14 @@ async function editUser(page) {
   await page.enter("Value of attribute 1", "2");
   await set(page, "[aria-label='Value of attribute 2']", "");
   await set(page, "[name=expires]", "2099-06-15T12:00");
+  await page.click("dialog button", "Add attribute");
+  for (const [name, value, problem] of [["vip", "", "vip needs a value"], ["site", "b", "site can only have one value"], ["", "", null]]) {
+    await set(page, "[aria-label='Name of attribute 4']", name);
+    await set(page, "[aria-label='Value of attribute 4']", value);
+    if (!problem) break;
+    await press(page, "Save");
+    await page.shows(problem);
+  }
   await colleague("PATCH", "users/ada", { attributes: { fw: "3", site: "south" } });
   await press(page, "Save");
   await page.shows('Someone else has changed this user: fw is now "3".');
@@ -113,6 +122,9 @@ async function editUser(page) {
   await page.shows(/fw=2\s+site=south\s+Expires 15 Jun 2099/);
   await page.enter("Attribute, such as fw=1.*", "site=s*");
   await lacks(page, "nevada");
+  assert.equal(await page.call(() => location.hash), "#users?attribute=site%3Ds*");
+  await page.open(url + "#users?attribute=site%3Dnorth");
+  await page.shows("Nothing matches.");
   await set(page, "input[aria-label^=Attribute]", "");
   await page.shows("nevada");
 }
@@ -138,6 +150,13 @@ async function rotatePassword(page) {
 
   await colleague("POST", "acl?confirm=true", { clients: "all", access: "read", topic: "news" });
   await colleague("POST", "acl", { clients: "user", user: "nevada", access: "read", topic: "desert" });
+  await open(page, "Set password nevada");
+  await page.enter("New password", "too late");
+  await colleague("POST", "users/nevada", { generate: true });
+  await press(page, "Set password");
+  await page.shows("changed its password");
+  await page.click("dialog button", "Cancel");
+  await page.shows(/nevada\s+Managed[^]*Changed/);
   await open(page, "Delete nevada");
   await page.shows("Deletes 0 sessions with 0 queued messages, and 1 managed rule.");
   await press(page, "Delete");
@@ -221,7 +240,7 @@ withPage(async (page) => {
   await rotatePassword(page);
   await importUsers(page, path.join(directory, "users.csv"));
   await manageTokens(page);
-  const errors = page.output.filter((line) => !/status of (400|428)/.test(line));
+  const errors = page.output.filter((line) => !/status of (400|409|428)/.test(line));
   if (errors.length) throw new Error(errors.join("\n"));
 }).finally(() => fs.rmSync(directory, { recursive: true })).then(() => console.log("ok"), (error) => {
   console.error(error);

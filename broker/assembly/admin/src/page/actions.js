@@ -3,10 +3,11 @@
 
 import { callOperation } from "./api.js";
 import { may } from "./caller.js";
-import { fill, h } from "./dom.js";
+import { $, fill, h } from "./dom.js";
+import { rowPosition } from "./lists.js";
 import { notesOn, reloadViews } from "./loading.js";
 import { failure, notify, openDialog, showDialog, withCode } from "./parts.js";
-import { RequestError, shortened } from "./words.js";
+import { RequestError, addressPath, shortened, some } from "./words.js";
 
 /** @typedef {{ parameters?: Record<string, unknown>, body?: object }} Request Placeholders and query, and the JSON body. */
 /**
@@ -36,6 +37,8 @@ import { RequestError, shortened } from "./words.js";
  * @property {(verb: string) => void} setVerb
  */
 
+export const LATER_MESSAGES = "Messages that arrive until you confirm are included too.";
+
 /** Keys of the actions that are being prepared or sent. @type {Set<string>} */
 const running = new Set();
 
@@ -53,16 +56,25 @@ export function action(offered) {
   }, label, ask && " …");
 }
 
+/** Creates the button that empties a queue. @param {Omit<Action, "done">} offered @param {() => Promise<number | undefined>} waiting */
+export const purgeAction = (offered, waiting, kept = "") => action({
+  ...offered, look: "danger", done: ({ purged }) => `${some(purged, "message")} deleted.`,
+  async ask() {
+    const number = await waiting(), lost = number === undefined ? "all waiting messages" : some(number, "waiting message");
+    return { effects: [`This deletes ${lost}, and cannot be undone.`, LATER_MESSAGES, kept] };
+  },
+});
+
 /** Runs an action unless it is already running. For forms in a page, whose button has `data-operation`. @param {Action} offered */
 export async function run(offered) {
-  const key = keyOf(offered) + JSON.stringify(offered.body), address = location.hash;
+  const key = keyOf(offered) + JSON.stringify(offered.body), address = addressPath();
   if (running.has(key)) return;
   running.add(key);
   document.body.classList.add("working");
   try {
     if (!offered.ask) return await report(offered, await send(offered));
     const question = await offered.ask();
-    if (location.hash === address) confirm(offered, question);
+    if (addressPath() === address) confirm(offered, question);
   } catch (error) {
     // The reason is often that the page is out of date.
     reloadViews();
@@ -118,12 +130,16 @@ function confirm(offered, { effects = [], fields, isWide, verb = offered.label, 
 
 /** Reports a result. Its warnings and missing nodes stay on the screen until they are read. @param {Action} offered @param {any} result */
 async function report({ label, done }, result) {
-  const outcome = done(result), notes = notesOn(result, "the result");
-  if (typeof outcome === "string" && !notes.length) notify(outcome);
-  else showDialog(label, typeof outcome === "string" ? h("p", outcome) : outcome, notes);
-  await reloadViews();
+  const outcome = done(result), notes = notesOn(result, "the result"), place = rowPosition().at;
   // The button may have disappeared with its row.
-  if (document.activeElement === document.body) document.querySelector("main")?.focus({ preventScroll: true });
+  function keepPlace() {
+    if (document.activeElement !== document.body) return;
+    (rowPosition().rows.slice(0, place + 1).at(-1) ?? $("main")).focus({ preventScroll: true });
+  }
+  if (typeof outcome === "string" && !notes.length) notify(outcome);
+  else showDialog(label, typeof outcome === "string" ? h("p", outcome) : outcome, notes).onclose = keepPlace;
+  await reloadViews();
+  keepPlace();
 }
 
 // The second click of a double click, and a held Enter, would hit whatever has moved into the button's place.

@@ -3,14 +3,14 @@
 // `#audit?caller=Ada&kind=refused`.
 
 import { action } from "./actions.js";
-import { get, query } from "./api.js";
+import { get } from "./api.js";
 import { caller } from "./caller.js";
 import { h } from "./dom.js";
 import { field, select } from "./forms.js";
-import { pagedView, searchField, table } from "./lists.js";
+import { keepInAddress, pagedView, searchField, table } from "./lists.js";
 import { facts, heading, icon, saveFile } from "./parts.js";
 import { signedIn } from "./signed-in.js";
-import { count, moment, printableLines, shortened } from "./words.js";
+import { addressQuery, count, moment, printableLines, shortened } from "./words.js";
 
 /**
  * @typedef {{ id: string, at: number, node: string, kind: string, request: string, status: number, count: number }
@@ -60,7 +60,7 @@ export function audit(signal) {
   }
   function onchange() {
     if (signal.aborted) return;
-    history.replaceState(null, "", ("#audit" + query(entered())).replace(/\?$/, ""));
+    keepInAddress(entered());
     list.update();
   }
   const form = h("search.fields.audit-filters", field("Search", inputs.search), field("Kind", inputs.kind), field("Caller", inputs.caller),
@@ -70,7 +70,7 @@ export function audit(signal) {
     body: [heading("Audit", "Changes, exports, refusals and sign-ins, newest first", ...tools),
       !caller.tenant && signedIn(signal), form, list.node],
     select() {
-      const given = new URLSearchParams(location.hash.split("?")[1]);
+      const given = addressQuery();
       for (const [name, input] of Object.entries(inputs)) input.value = given.get(name) ?? "";
       list.update();
     },

@@ -29,7 +29,7 @@ export const banTerms = ({ seconds, reason }) => ({ seconds: Number(seconds) || 
 
 /** Describes the API's preview of a filter. @param {Record<string, any>} preview */
 export const matchCount = (preview) =>
-  [`${some(preview.matched, "matching client")}, ${count(preview.connected)} connected.`, notesOn(preview)];
+  [`${some(preview.matched, "matching client")}, ${count(preview.connected)} connected. Those that match when you confirm are included too.`, notesOn(preview)];
 
 /** Lists what a ban does, including the counts and the earlier ban in the API's question. @param {Record<string, any>} question */
 export function banEffects(question) {
@@ -85,11 +85,11 @@ function askForBan(targets) {
   };
 }
 
-/** @param {{ kind: string, value: string, can_change?: boolean }} ban */
-export function unbanButton({ kind, value, can_change: isPossible }) {
+/** @param {{ kind: string, value: string, since_at: number, version?: number, can_change?: boolean }} ban */
+export function unbanButton({ kind, value, since_at: at, version = at, can_change: isPossible }) {
   // Browsers remove the path segments `.` and `..`. A ban that ends at once replaces the existing one.
   const request = /^\.\.?$/.test(value) ? { operation: "create_ban", body: { kind, value, seconds: 0 } }
-    : { operation: "delete_ban", parameters: { kind, value } };
+    : { operation: "delete_ban", parameters: { kind, value, if_version: version } };
   return action({ ...request, label: "Unban", target: value, isPossible, done: () => `${shortened(value)} was unbanned.`,
     ask: () => ({ effects: ["Matching clients can connect again at once, unless another ban applies to them."] }) });
 }

@@ -1,6 +1,6 @@
 // Bridges and plugins page: state, throughput and errors. `#bridges/NAME/dead-letters` shows dead letters instead.
 
-import { action } from "./actions.js";
+import { action, purgeAction } from "./actions.js";
 import { get, query } from "./api.js";
 import { withDeadLetters } from "./dead-letters.js";
 import { h } from "./dom.js";
@@ -77,14 +77,8 @@ function bridge(one) {
   });
 }
 
-const purgeButton = ({ name, node }) => action({
-  operation: "purge_bridge", label: "Purge queue", target: name, look: "danger", parameters: { name, node },
-  async ask() {
-    const current = (await get("bridges" + query({ node }))).bridges.find((one) => one.name === name);
-    return { effects: [`This deletes ${current ? some(current.queued_messages, "waiting message") : "all waiting messages"}, and cannot be undone.`] };
-  },
-  done: ({ purged }) => `${some(purged, "message")} deleted.`,
-});
+const purgeButton = ({ name, node }) => purgeAction({ operation: "purge_bridge", label: "Purge queue", target: name, parameters: { name, node } },
+  async () => (await get("bridges" + query({ node }))).bridges.find((one) => one.name === name)?.queued_messages);
 
 /** Returns the icon and the label for the state of a remote system. */
 const condition = (one) => ({

@@ -6,10 +6,10 @@ import { callOperation, query } from "./api.js";
 import { banEffects, banFields, banTerms, matchCount } from "./ban-dialogs.js";
 import { h } from "./dom.js";
 import { select } from "./forms.js";
-import { searchField } from "./lists.js";
+import { keepInAddress, searchField } from "./lists.js";
 import { nodeNames } from "./live.js";
 import { choice, chosen, icon } from "./parts.js";
-import { RequestError, shortened, some } from "./words.js";
+import { RequestError, addressQuery, shortened, some } from "./words.js";
 
 /** @typedef {Record<string, string>} Filter Parameters of the API, without empty ones. */
 /** @typedef {{ attributes?: Record<string, string>, properties?: Record<string, string>, uses_old_password?: boolean }} Labels */
@@ -35,19 +35,20 @@ export function clientFilter(changed) {
   Object.assign(password, { ariaLabel: "Password", onchange: changed });
   const more = h("details", h("summary", "More filters"), h("div.tools", conditions, password));
 
-  /** @returns {Filter} */
+  /** Reads the fields, and updates the address. @returns {Filter} */
   function read() {
     const entries = [...texts.map(({ name, text }) => [name, text()]),
       ["uses_old_password", password.value], ["state", STATES[chosen(state)]], ["node", node.value]];
+    if (node.isConnected) keepInAddress(Object.fromEntries(entries));
     return Object.fromEntries(entries.filter(([, value]) => value));
   }
   /** Replaces the filter with the one in the address, if there is any. */
   function followAddress() {
-    const given = new URLSearchParams(location.hash.split("?")[1]);
+    const given = addressQuery();
     if (!given.size) return;
     for (const text of texts) text.node.value = given.get(text.name) ?? "";
     for (const field of [node, password]) field.value = given.get(field.name) ?? "";
-    /** @type {HTMLInputElement} */ (state.querySelector("input")).checked = true;
+    for (const input of state.querySelectorAll("input")) input.checked = ["", given.get("state")].includes(STATES[input.value]);
     more.toggleAttribute("open", [...conditions, password].some(({ value }) => value));
   }
   return { node: h("div.filters", search, state, node, more), read, followAddress };

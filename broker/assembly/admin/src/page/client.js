@@ -1,6 +1,6 @@
 // Panel with the details of one client, and a live trace of its packets.
 
-import { action } from "./actions.js";
+import { LATER_MESSAGES, action, purgeAction } from "./actions.js";
 import { follow, get, query } from "./api.js";
 import { banButton } from "./ban-dialogs.js";
 import { caller, may } from "./caller.js";
@@ -80,18 +80,16 @@ function actions(one) {
   const { client_id: id, user } = one, address = one.address?.match(/^\[?([\da-f.:]+)(%\w+)?\]?:\d+$/)?.[1];
   // The counts in the panel may be old.
   const asking = (effects) => async () => ({ effects: effects(await get(clientPath(id))) });
-  const queued = (now) => some(now.queued_messages, "queued message");
-  const session = (now) => `${some(now.subscription_count, "subscription")} and ${queued(now)}`;
+  const session = (now) => `${some(now.subscription_count, "subscription")} and ${some(now.queued_messages, "queued message")}`;
   return [
-    action({ operation: "purge_client", label: "Purge queue", target: id, parameters: { id },
-      isPossible: Boolean(one.when_full) && one.queued_messages > 0, done: ({ purged }) => `${some(purged, "message")} deleted.`,
-      ask: asking((now) => [`Deletes ${queued(now)}.`, "The session keeps its subscriptions."]) }),
+    one.when_full && one.queued_messages > 0 && purgeAction({ operation: "purge_client", label: "Purge queue", target: id, parameters: { id } },
+      async () => (await get(clientPath(id))).queued_messages, "The session keeps its subscriptions."),
     action({ operation: "disconnect_client_by_query", label: "Disconnect", target: id, parameters: { id }, look: "danger",
       isPossible: one.connected, done: () => `${shortened(id)} was disconnected.`,
       ask: asking((now) => [`The session ${now.persistent ? "keeps" : "ends, and loses"} ${session(now)}.`, "The client may reconnect at once."]) }),
     action({ operation: "disconnect_client_by_query", label: "End session", target: id, parameters: { id, session: true }, look: "danger",
       isPossible: !one.connected, done: () => `The session of ${shortened(id)} was deleted.`,
-      ask: asking((now) => [`Deletes ${session(now)}.`, now.connected && "The client has connected again, and is disconnected."]) }),
+      ask: asking((now) => [`Deletes ${session(now)}.`, LATER_MESSAGES, now.connected && "The client has connected again, and is disconnected."]) }),
     typeof one.remote_connected !== "boolean" && banButton("Ban", { client: id, user, address, device: address && `${id}@${address}` }),
   ];
 }

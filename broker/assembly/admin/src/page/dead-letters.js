@@ -1,14 +1,14 @@
 // @ts-check
 // Dead letters of a queue, bridge, webhook or connector: why they failed, their payloads, and actions that retry or delete them.
 
-import { action } from "./actions.js";
+import { LATER_MESSAGES, action } from "./actions.js";
 import { get } from "./api.js";
 import { fill, h } from "./dom.js";
 import { pagedView } from "./lists.js";
 import { heading, topicText } from "./parts.js";
 import { fromApi, preview, rawButton } from "./payload.js";
 import { clientLink } from "./rates.js";
-import { link, moment, shortened, some } from "./words.js";
+import { RequestError, link, moment, shortened, some } from "./words.js";
 
 /**
  * @typedef {import("./payload.js").ApiValue & { id: string, topic: string, explanation: string, worker: string,
@@ -66,12 +66,19 @@ const pathOf = ({ page }, name) => `${page}/${encodeURIComponent(name)}/dead-let
 
 /** @param {Owner} owner @param {string} name @param {Letter[]} letters */
 function content(owner, name, letters) {
-  const parameters = { name }, all = { target: `dead letters of ${name}`, body: { all: true } };
+  const parameters = { name }, all = { target: `dead letters of ${name}` };
   /** @type {import("./actions.js").Action} */
   const retry = { ...owner.retry, parameters, label: "Retry", done: ({ retried }) => `${some(retried, "dead letter")} moved to the queue.` };
   /** @type {import("./actions.js").Action} */
   const remove = { ...owner.remove, parameters, label: "Delete", look: "danger", done: ({ deleted }) => `${some(deleted, "dead letter")} deleted.` };
-  const total = async () => some((await get(pathOf(owner, name) + "?limit=1")).total, "dead letter");
+  /** Selects the present dead letters by ID, if one request can name them all. @param {(amount: string) => unknown[]} effects */
+  const askForAll = (effects) => async () => {
+    const { dead_letters: found, next, total } = await get(pathOf(owner, name) + "?limit=1000");
+    const ids = found.map((/** @type {Letter} */ letter) => letter.id);
+    if (!next && !ids.length) throw new RequestError("No dead letters are left.", 404);
+    return { effects: [...effects(some(next ? total : ids.length, "dead letter")), next && LATER_MESSAGES],
+      send: (/** @type {any} */ { call }) => call({ body: next ? { all: true } : { ids } }) };
+  };
   /** @param {Letter} letter */
   function row(letter) {
     const one = { target: letter.topic, body: { ids: [letter.id] } };
@@ -81,11 +88,11 @@ function content(owner, name, letters) {
   }
   return [
     h("div.tools",
-      action({ ...retry, ...all, label: "Retry all", ask: async () => ({ effects: [
-        `This moves ${await total()} to the end of the queue, behind newer messages. Those that keep failing return.`,
+      action({ ...retry, ...all, label: "Retry all", ask: askForAll((amount) => [
+        `This moves ${amount} to the end of the queue, behind newer messages. Those that keep failing return.`,
         letters.some(({ incoming }) => incoming) && "Messages from the remote system cannot be retried, and stay.",
-      ] }) }),
-      action({ ...remove, ...all, label: "Delete all", ask: async () => ({ effects: [`This deletes ${await total()}, and cannot be undone.`] }) })),
+      ]) }),
+      action({ ...remove, ...all, label: "Delete all", ask: askForAll((amount) => [`This deletes ${amount}, and cannot be undone.`]) })),
     h("h2", letters[0].partition === undefined ? "Oldest first" : "By partition, oldest first in each"),
     h("ol.letters", letters.map(row)),
   ];

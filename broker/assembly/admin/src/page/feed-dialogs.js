@@ -1,14 +1,14 @@
 // @ts-check
 // Actions that declare, edit and delete queues and streams.
 
-import { action } from "./actions.js";
+import { LATER_MESSAGES, action } from "./actions.js";
 import { get } from "./api.js";
 import { caller, fullTopic } from "./caller.js";
 import { fill, h } from "./dom.js";
 import { field, select, textArea, textInput } from "./forms.js";
 import { reloadViews } from "./loading.js";
 import { withCode } from "./parts.js";
-import { link, sentence, some } from "./words.js";
+import { RequestError, link, sentence, some } from "./words.js";
 
 /** @typedef {{ topics: string[], [key: string]: unknown }} Definition */
 /**
@@ -57,11 +57,16 @@ export const declareButton = (kind, feed) => action({
 export const deleteButton = (kind, { name, source }) => action({
   ...kind.remove, label: "Delete", target: name, look: "danger", parameters: { name }, isPossible: source !== "configuration",
   async ask() {
-    const { state, messages, dead_letters: dead } = await get(`${kind.name}s/${name}`);
-    return { effects: [
+    const read = () => get(`${kind.name}s/${name}`), { state, messages, dead_letters: dead, definition } = await read();
+    /** @param {import("./actions.js").Step} step */
+    async function send({ call }) {
+      if (JSON.stringify((await read()).definition) === JSON.stringify(definition)) return call();
+      throw new RequestError(`Someone else has changed or replaced ${name}: check it and start again`, 409);
+    }
+    return { send, effects: [
       state !== "unavailable" && `This deletes ${some(messages, "message")}${dead ? " and " + some(dead, "dead letter") : ""}.`,
       ["unavailable", "degraded"].includes(state) && "Messages on unavailable nodes cannot be counted, and are deleted too.",
-      "This cannot be undone.",
+      LATER_MESSAGES, "This cannot be undone.",
     ] };
   },
   done({ deleted, pending }) {
@@ -75,7 +80,7 @@ export const deleteButton = (kind, { name, source }) => action({
 function askForSettings(kind, feed) {
   const definition = feed?.definition, settings = kind.settings.filter(({ key }) => key !== "partitions" || !caller.tenant);
   const pairs = h("div.pairs", settings.map((setting) => settingField(setting, definition?.[setting.key]))), question = h("div");
-  /** Shows the changes that the broker wants to have confirmed. @param {import("./words.js").RequestError} error */
+  /** Shows the changes that the broker wants to have confirmed. @param {RequestError} error */
   function askAgain(error) {
     const { changes, confirm } = error.details ?? {};
     fill(question, confirm && [

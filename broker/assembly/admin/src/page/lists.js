@@ -4,13 +4,13 @@
 import { query } from "./api.js";
 import { fill, h } from "./dom.js";
 import { view } from "./loading.js";
-import { count } from "./words.js";
+import { addressPath, addressQuery, count } from "./words.js";
 
 /** Delay in milliseconds before a search starts after typing. */
 const SEARCH_DELAY = 200;
 
 /**
- * Creates a search field. A link to the page can fill it with `?NAME=TEXT`. `text` has no outer spaces.
+ * Creates a search field. The address has it as `?NAME=TEXT`. `text` has no outer spaces.
  * @param {string} hint Names the fields that are searched.
  * @param {() => unknown} changed
  */
@@ -20,11 +20,12 @@ export function searchField(hint, changed, name = "search") {
     clearTimeout(typing);
     typing = setTimeout(() => {
       typing = 0;
+      if (node.isConnected) keepInAddress({ [name]: node.value });
       changed();
     }, SEARCH_DELAY);
   }
-  const node = /** @type {HTMLInputElement} */ (h("input", { type: "search", placeholder: hint, "aria-label": hint, oninput,
-    "aria-keyshortcuts": "/", value: new URLSearchParams(location.hash.split("?")[1]).get(name) ?? "" }));
+  const node = /** @type {HTMLInputElement} */ (h("input", { type: "search", name, placeholder: hint, "aria-label": hint, oninput,
+    "aria-keyshortcuts": "/", value: addressQuery().get(name) ?? "" }));
   // Until `changed` is called, the page still shows the answer to the previous text.
   function text() {
     // In a pattern, a backslash keeps the space after it.
@@ -34,6 +35,18 @@ export function searchField(hint, changed, name = "search") {
   /** Returns whether one of the values contains the text, ignoring case. @param {...unknown} values */
   const matches = (...values) => values.some((value) => String(value ?? "").toLowerCase().includes(text().toLowerCase()));
   return { node, text, matches };
+}
+
+/** Updates filters in the address, so that a reload keeps them. @param {object} values */
+export function keepInAddress(values, path = addressPath()) {
+  history.replaceState(null, "", (path || "#") + query({ ...Object.fromEntries(addressQuery()), ...values }).replace(/^\?$/, ""));
+}
+
+/** Returns the rows that `j` and `k` visit, and the index of the one with the focus, or -1. */
+export function rowPosition() {
+  const all = /** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll("main [data-row]:not([data-row] *)"));
+  const rows = [...all].filter((row) => row.offsetParent), focused = document.activeElement?.closest("[data-row]:not([data-row] *), tr, li");
+  return { rows, at: rows.findIndex((row) => focused?.contains(row)) };
 }
 
 /**

@@ -8,10 +8,11 @@
 import { $, fill, h } from "./dom.js";
 import { takeToken } from "./api.js";
 import { caller, may } from "./caller.js";
+import { keepInAddress, rowPosition } from "./lists.js";
 import { reconnect, live, run } from "./live.js";
 import { blank, icon, notify, skeleton } from "./parts.js";
 import { account, finishSignIn, handleRejectedToken, linkSecret, signInForm } from "./sign-in.js";
-import { RequestError, clock, decoded, sentence } from "./words.js";
+import { RequestError, addressPath, addressQuery, clock, decoded, sentence } from "./words.js";
 import { alarms } from "./alarms.js";
 import { audit } from "./audit.js";
 import { bans } from "./bans.js";
@@ -65,9 +66,12 @@ const symbol = (name) => h("svg", h("use", { href: "#i-" + name }));
 
 /** Shows the page that the address names, or else the first one. */
 function route() {
-  const address = () => location.hash.slice(1).split("?")[0].split("/").map(decoded);
+  const address = () => addressPath().slice(1).split("/").map(decoded);
   const { name, create } = ownPages().find((page) => page.name === address()[0]) ?? PAGES[0];
-  if (current.name === name) return tell("select", ...address().slice(1));
+  if (current.name === name) {
+    tell("select", ...address().slice(1));
+    return document.querySelectorAll("main [type=search]").forEach(followAddress);
+  }
   const isFirst = !current.name;
   replacePage(skeleton());
   current = { name };
@@ -81,6 +85,14 @@ function route() {
   } catch (error) {
     showFailure(error);
   }
+}
+
+/** Gives a search field the text in the address, or else the address the field's text. */
+function followAddress(field) {
+  const text = addressQuery().get(field.name) ?? field.value;
+  if (text === field.value) return keepInAddress({ [field.name]: text });
+  field.value = text;
+  field.oninput();
 }
 
 /** Calls a function of the open page, if it has one with this name. */
@@ -169,8 +181,7 @@ function keyboard(event) {
   }
   const step = { j: 1, k: -1 }[event.key];
   if (!step) return;
-  const rows = [...document.querySelectorAll("main [data-row]")].filter((row) => row.offsetParent);
-  const at = rows.indexOf(document.activeElement);
+  const { rows, at } = rowPosition();
   rows[at < 0 ? 0 : Math.min(Math.max(at + step, 0), rows.length - 1)]?.focus();
 }
 

@@ -1,7 +1,7 @@
 // @ts-check
 // Queues page: declared queues with their workers and problems. `#queues/NAME/dead-letters` shows dead letters instead.
 
-import { action } from "./actions.js";
+import { purgeAction } from "./actions.js";
 import { get } from "./api.js";
 import { withDeadLetters } from "./dead-letters.js";
 import { h } from "./dom.js";
@@ -71,12 +71,6 @@ function problems({ full, blocked, messages, workers, dead_letters: dead, defini
 }
 
 /** @param {string} name */
-const purgeButton = (name) => action({
-  operation: "purge_queue", label: "Purge", target: name, look: "danger", parameters: { name },
-  async ask() {
-    const { messages, inflight } = await get("queues/" + name);
-    return { effects: [`This deletes ${some(Math.max(messages - inflight, 0), "waiting message")}, and cannot be undone.`,
-      "Dead letters and messages that workers have are kept."] };
-  },
-  done: ({ purged }) => `${some(purged, "message")} deleted.`,
-});
+const purgeButton = (name) => purgeAction({ operation: "purge_queue", label: "Purge", target: name, parameters: { name } },
+  () => get("queues/" + name).then(({ messages, inflight }) => Math.max(messages - inflight, 0)),
+  "Dead letters and messages that workers have are kept.");

@@ -5,11 +5,11 @@
 import { get, query } from "./api.js";
 import { may } from "./caller.js";
 import { fill, h } from "./dom.js";
-import { searchField, table } from "./lists.js";
+import { keepInAddress, searchField, table } from "./lists.js";
 import { nodeNames } from "./live.js";
 import { view } from "./loading.js";
 import { heading, topicText } from "./parts.js";
-import { clock, count, link, shortened, since, some } from "./words.js";
+import { addressQuery, clock, count, link, shortened, since, some } from "./words.js";
 
 /**
  * @typedef {{ at: number, client_id: string | null, user: string | null, address: string | null, topic: string | null,
@@ -30,13 +30,13 @@ export function refused(signal) {
   let positions = new Map();
   let limit = ROWS;
 
-  const filters = () => query({ client: client.text(), reason: reason.value, node: node.value });
+  const entered = () => ({ client: client.text(), reason: reason.value, node: node.value }), filters = () => query(entered());
   // The limit is no part of the question, so the rows stay while more are loaded.
   const list = view(signal, { question: () => "drops" + filters(), seconds: 2, show,
     fetch: (question, ended) => get(`${question}&limit=${limit}`, ended) });
   function changed() {
     if (signal.aborted) return;
-    history.replaceState(null, "", ("#refused" + filters()).replace(/\?$/, ""));
+    keepInAddress(entered(), "#refused");
     limit = ROWS;
     list.update();
   }
@@ -45,7 +45,7 @@ export function refused(signal) {
     return list.update();
   }
   function select(text = "", wantedReason = "") {
-    const given = new URLSearchParams(location.hash.split("?")[1]), nodes = nodeNames();
+    const given = addressQuery(), nodes = nodeNames();
     client.node.value = given.get("client") ?? text;
     offer(reason, "All reasons", [], given.get("reason") ?? wantedReason);
     offer(node, "All nodes", nodes, given.get("node") ?? "");

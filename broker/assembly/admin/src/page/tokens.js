@@ -45,7 +45,7 @@ function row(token, all) {
   return h("tr", { "data-id": `${managed}/${name}`, "data-row": true, tabindex: -1 }, h("td", h("code", shortened(name))), h("td", role),
     h("td.details", tenant && h("p", "Tenant ", tenant), topics.map((topic) => h("p", h("code", topicText(shortened(topic)))))),
     h("td.details", expiryText(token), created && h("p", "Created ", fullDate(created), creator && ` by ${shortened(creator)}`)),
-    h("td.actions", managed ? revoke(name, all) : h("small", "In the settings")));
+    h("td.actions", managed ? revoke(token, all) : h("small", "In the settings")));
 }
 
 /** @param {boolean} isPossible */
@@ -67,9 +67,9 @@ const addToken = (isPossible) => action({
   },
 });
 
-/** @param {string} name @param {Token[]} all */
-const revoke = (name, all) => action({
-  operation: "delete_token", label: "Revoke", target: name, look: "danger", parameters: { name }, done: () => "Token revoked.",
+/** @param {Token} token @param {Token[]} all */
+const revoke = ({ name, created_at: at }, all) => action({
+  operation: "delete_token", label: "Revoke", target: name, look: "danger", parameters: { name, if_created_at: at }, done: () => "Token revoked.",
   ask() {
     const created = all.filter((other) => other.created_by === name && !other.expired).length;
     return { effects: ["Programs with this token lose their access at once, and their open requests end.",

@@ -1,14 +1,14 @@
 // @ts-check
 // Actions that change managed users and access rules.
 
-import { action } from "./actions.js";
+import { LATER_MESSAGES, action } from "./actions.js";
 import { callOperation, get, query } from "./api.js";
 import { caller } from "./caller.js";
 import { h } from "./dom.js";
 import { field, select, textInput } from "./forms.js";
 import { notesOn } from "./loading.js";
 import { commands } from "./parts.js";
-import { overlapField, profileFields } from "./user-profile.js";
+import { asShown, overlapField, profileFields } from "./user-profile.js";
 import { RequestError, shortened, some } from "./words.js";
 
 /**
@@ -44,15 +44,15 @@ export const addUser = (access) => action({
   },
 });
 
-/** @param {string} name */
-export const changePassword = (name) => action({
-  operation: "set_password", label: "Set password", target: name, parameters: { name }, done: withPassword("Password changed."),
+/** @param {import("./user-profile.js").User} user */
+export const changePassword = (user) => action({
+  operation: "set_password", label: "Set password", target: user.name, parameters: asShown(user), done: withPassword("Password changed."),
   async ask() {
-    const clients = await get("clients" + query({ user: name, limit: 1 }));
+    const clients = await get("clients" + query({ user: user.name, limit: 1 }));
     const password = passwordFields("New password"), overlap = overlapField("The old password ends");
     return {
       // Password managers expect a user name next to a password.
-      fields: [h("input", { autocomplete: "username", value: name, hidden: true }), password.nodes, overlap.node, notesOn(clients)],
+      fields: [h("input", { autocomplete: "username", value: user.name, hidden: true }), password.nodes, overlap.node, notesOn(clients)],
       effects: [`The user has ${some(clients.connected, "connected client")}. When the old password ends, those that have used it `
         + "are disconnected, and keep their sessions."],
       send: ({ call }) => call({ body: { ...password.body(), ...overlap.body() } }),
@@ -60,18 +60,18 @@ export const changePassword = (name) => action({
   },
 });
 
-/** @param {string} name */
-export const deleteUser = (name) => action({
-  operation: "delete_user", label: "Delete", target: name, look: "danger", parameters: { name }, done: () => "User deleted.",
+/** @param {import("./user-profile.js").User} user */
+export const deleteUser = (user) => action({
+  operation: "delete_user", label: "Delete", target: user.name, look: "danger", parameters: asShown(user), done: () => "User deleted.",
   async ask() {
-    const [page, preview] = await Promise.all([get("clients" + query({ user: name, limit: MAX_CLIENTS })),
-      callOperation("delete_users", { dry_run: true }, { names: [name] })]);
+    const [page, preview] = await Promise.all([get("clients" + query({ user: user.name, limit: MAX_CLIENTS })),
+      callOperation("delete_users", { dry_run: true }, { names: [user.name] })]);
     /** @type {{ queued_messages: number }[]} */
     const clients = page.clients;
     const queued = clients.reduce((sum, client) => sum + client.queued_messages, 0);
     return { effects: [`Disconnects ${some(page.connected, "client")}, without publishing wills.`,
       `Deletes ${some(page.total, "session")} with ${page.next ? "at least " : ""}${some(queued, "queued message")}, and `
-        + `${some(preview.deleted_rules.length, "managed rule")}.`, ...notesOn(page)] };
+        + `${some(preview.deleted_rules.length, "managed rule")}.`, LATER_MESSAGES, ...notesOn(page)] };
   },
 });
 

@@ -14,7 +14,7 @@ import { RequestError, count, sentence, some } from "./words.js";
  * Response to `POST access/users/read`.
  * @typedef {{ errors: string[], warnings: string[], effects: string[], created: number, replaced: number, updated?: number,
  *   unchanged: number, skipped: number, generated: number, passwords_csv: string | null, users: { password_hash?: string }[],
- *   chosen_passwords: { index: number, password: string }[] }} Preview
+ *   existing: string[], chosen_passwords: { index: number, password: string }[] }} Preview
  */
 
 const PASSWORDS_FILE = "passwords.csv";
@@ -82,9 +82,8 @@ function ask() {
       if (!isSaved) savePasswords(preview);
       isSaved = true;
     };
-    // `replace` must not overwrite a user that has appeared since a preview that replaces nobody.
-    const parameters = { replace: Boolean(preview.replaced || preview.updated) };
-    const result = await call({ parameters, body: { users: preview.users, ...overlap.body() } }).catch((error) => {
+    const body = { users: preview.users, replace_only: preview.existing, ...overlap.body() };
+    const result = await call({ parameters: { replace: preview.existing.length > 0 }, body }).catch((error) => {
       const isRefused = error.status >= 400 && error.status < 500;
       if (!isRefused) save();
       if (isSaved) {

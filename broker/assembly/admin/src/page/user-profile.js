@@ -73,8 +73,13 @@ export function profileFields({ attributes = {}, expires_at: end } = {}) {
     return pair[0];
   }
   function changes() {
-    const texts = pairs.map(([name, value]) => ({ name: name.value.trim(), value: value.value }));
-    const entered = new Map(texts.filter(({ name, value }) => value || before.get(name) === "").map(({ name, value }) => [name, value]));
+    const entered = new Map();
+    for (const [nameInput, { value }] of pairs) {
+      const name = nameInput.value.trim();
+      if (name && !value && !before.has(name)) throw new RequestError(`The attribute \`${name}\` needs a value.`, 400);
+      if (value && entered.has(name)) throw new RequestError(`The attribute \`${name}\` can only have one value.`, 400);
+      if (value || before.get(name) === "" && !entered.has(name)) entered.set(name, value);
+    }
     const edited = [...before.keys(), ...entered.keys()].filter((name) => before.get(name) !== entered.get(name));
     return { attributes: Object.fromEntries(edited.map((name) => [name, entered.get(name) ?? null])), expires_at: expiry.change() };
   }
@@ -82,6 +87,9 @@ export function profileFields({ attributes = {}, expires_at: end } = {}) {
   const add = h("button", { type: "button", onclick: () => addPair().focus() }, "Add attribute");
   return { nodes: [expiry.node, list, before.size > 0 && h("small", "An empty value removes the attribute."), h("div", add)], changes };
 }
+
+/** Returns parameters with which the broker refuses to change a user that someone else has changed. @param {User} user */
+export const asShown = ({ name, changed_at: at = 0 }) => ({ name, if_changed_at: at });
 
 /** @param {string} name */
 export const editProfile = (name) => action({
@@ -97,7 +105,7 @@ export const editProfile = (name) => action({
       if (!Object.keys(body.attributes).length && body.expires_at === undefined) return {};
       const current = await get(path), overwritten = conflicts(body, seen, current);
       seen = current;
-      if (!overwritten.length) return call({ body });
+      if (!overwritten.length) return call({ parameters: asShown(current), body });
       throw new RequestError(`Someone else has changed this user: ${joinNames(overwritten)}. Save again to overwrite that.`, 409);
     }
     return { verb: "Save", fields: profile.nodes, effects: ["When the user expires, its clients are disconnected, and keep their sessions."], send };
@@ -105,11 +113,11 @@ export const editProfile = (name) => action({
 });
 
 /** @param {User} user */
-export const endOldPassword = ({ name, old_password_ends_at: end }) => action({
-  operation: "update_user", label: "End old password", target: name, parameters: { name }, body: { end_old_password: true },
-  isPossible: Boolean(end), done: () => "The old password has ended.",
+export const endOldPassword = (user) => action({
+  operation: "update_user", label: "End old password", target: user.name, parameters: asShown(user), body: { end_old_password: true },
+  isPossible: Boolean(user.old_password_ends_at), done: () => "The old password has ended.",
   async ask() {
-    const clients = await get("clients" + query({ user: name, uses_old_password: true, limit: 1 }));
+    const clients = await get("clients" + query({ user: user.name, uses_old_password: true, limit: 1 }));
     return { effects: [`Disconnects ${some(clients.connected, "client")} with the old password. Sessions are kept.`, ...notesOn(clients)] };
   },
 });

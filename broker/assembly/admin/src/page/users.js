@@ -84,7 +84,7 @@ function userRow(user) {
   const source = overriding ? [icon("warn"), `Managed, overridden by ${overriding}`] : file ?? "Managed";
   const rules = h("a.button", { href: link("users", "rules", fullName), "data-row": true, "aria-label": `Rules of ${shortened(name)}` }, "Rules");
   return h("tr", { "data-id": `${name}:${file}` }, h("td", h("code", shortened(name))), h("td.source", source), profileCells(user),
-    h("td.actions", rules, managed && [editProfile(name), changePassword(name), endOldPassword(user), deleteUser(name)]));
+    h("td.actions", rules, managed && [editProfile(name), changePassword(user), endOldPassword(user), deleteUser(user)]));
 }
 
 /** @param {Rule} rule */

@@ -22,6 +22,8 @@ export const moment = (at) => (new Date(at).toDateString() === new Date().toDate
 /** Returns whether a node of the cluster is up and reachable. */
 export const isRunning = ({ status }) => status !== "down" && status !== "unreachable";
 export const link = (page, ...rest) => "#" + [page, ...rest.map(encodeURIComponent)].join("/");
+export const addressPath = () => location.hash.split("?")[0];
+export const addressQuery = () => new URLSearchParams(location.hash.split("?")[1]);
 /** Decodes a part of an address. A `%` that starts no valid escape stands for itself. */
 export function decoded(part) {
   try {
