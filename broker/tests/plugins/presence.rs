@@ -156,6 +156,9 @@ fn clients_have_only_the_named_attributes_of_a_plugin() {
         assert_eq!(output.matches("Warning").count(), 1, "{output}");
     }
     // A managed user can get this attribute later.
+    let ban = "bans/matching?attribute=state=stolen";
+    let (_, question) = request(&daemon, "POST", ban, &json!({}));
+    assert!(question["warnings"].is_array(), "{question}");
     let ban = "bans/matching?attribute=state=stolen&confirm=true";
     let (status, answer) = request(&daemon, "POST", ban, &json!({}));
     assert_eq!(status, 200, "{answer}");

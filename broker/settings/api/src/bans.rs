@@ -178,6 +178,8 @@ responses! {
         pub connected: Option<usize>,
         /// Nodes whose clients are not counted.
         pub missing: Option<Vec<String>>,
+        /// Reasons why the filter may match fewer clients than intended.
+        pub warnings: Option<Vec<String>>,
         /// Current ban of the same target, whose end and reason would be replaced.
         pub replaces: Option<Ban>,
     }

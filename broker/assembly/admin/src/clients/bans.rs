@@ -196,6 +196,7 @@ async fn add_filter(call: &Call, conditions: ClientFilter, terms: BanTerms) -> A
             question.matched = Some(preview.matched);
             question.connected = Some(preview.connected);
             question.missing = Some(preview.missing);
+            question.warnings = preview.warnings;
             return Err(reply::with_json(
                 StatusCode::PRECONDITION_REQUIRED,
                 &question,
