@@ -240,8 +240,9 @@ withPage(async (page) => {
   await rotatePassword(page);
   await importUsers(page, path.join(directory, "users.csv"));
   await manageTokens(page);
-  const errors = page.output.filter((line) => !/status of (400|409|428)/.test(line));
-  if (errors.length) throw new Error(errors.join("\n"));
+  const errors = page.output.filter((line) => !/status of (400|428)/.test(line));
+  // The conflict of two passwords is the only other error.
+  if (errors.length !== 1 || !/status of 409/.test(errors[0])) throw new Error(errors.join("\n"));
 }).finally(() => fs.rmSync(directory, { recursive: true })).then(() => console.log("ok"), (error) => {
   console.error(error);
   process.exit(1);

@@ -76,8 +76,10 @@ function content(owner, name, letters) {
     const { dead_letters: found, next, total } = await get(pathOf(owner, name) + "?limit=1000");
     const ids = found.map((/** @type {Letter} */ letter) => letter.id);
     if (!next && !ids.length) throw new RequestError("No dead letters are left.", 404);
-    return { effects: [...effects(some(next ? total : ids.length, "dead letter")), next && LATER_MESSAGES],
-      send: (/** @type {any} */ { call }) => call({ body: next ? { all: true } : { ids } }) };
+    // A message that was skipped twice has two dead letters with one ID, which selects only the first.
+    const takesAll = next || new Set(ids).size < ids.length;
+    return { effects: [...effects(some(next ? total : ids.length, "dead letter")), takesAll && LATER_MESSAGES],
+      send: (/** @type {any} */ { call }) => call({ body: takesAll ? { all: true } : { ids } }) };
   };
   /** @param {Letter} letter */
   function row(letter) {

@@ -9,7 +9,7 @@ import { heading, icon, topicText, warning } from "./parts.js";
 import { addRule, addUser, changePassword, deleteRule, deleteUser, describeClients } from "./user-dialogs.js";
 import { importUsers } from "./user-import.js";
 import { editProfile, endOldPassword, profileCells, profileFilters } from "./user-profile.js";
-import { joinNames, link, shortened } from "./words.js";
+import { addressQuery, joinNames, link, shortened } from "./words.js";
 
 /** @typedef {import("./user-dialogs.js").Access} Access */
 /** @typedef {import("./user-dialogs.js").Rule} Rule */
@@ -24,7 +24,7 @@ const ACCESS_NAMES = {
 /** @param {AbortSignal} signal */
 export function users(signal) {
   const tabs = h("div.access-tabs"), tools = h("div.tools"), filters = h("div.tools"), changed = () => list.update();
-  const userText = searchField("User name", changed), ruleText = searchField("User name or topic", changed);
+  const userText = searchField("User name", changed), ruleText = searchField("User name or topic", changed, "rule");
   const profiles = profileFilters(changed);
   let showsRules = false;
   /** Name of the user whose rules are shown, or empty for all rules. */
@@ -67,7 +67,7 @@ export function users(signal) {
     showsRules = tab === "rules";
     ruleUser = name;
     // An earlier search would hide some of the user's rules.
-    if (name) ruleText.node.value = "";
+    if (name) ruleText.node.value = addressQuery().get("rule") ?? "";
     fill(tabs, h("a", { href: "#users", "aria-current": String(!showsRules) }, "Users"),
       h("a", { href: "#users/rules", "aria-current": String(showsRules) }, "Access rules"));
     filters.replaceChildren(...(showsRules ? [ruleText.node] : [userText.node, ...profiles.nodes]));
