@@ -225,6 +225,6 @@ mod tests {
     #[tokio::test]
     async fn the_timeout_covers_the_answer_of_a_proxy() {
         let error = error_after(b"HTTP/1.1 200 OK\r\n".to_vec(), 500).await;
-        assert!(error.contains("timeout"), "{error}");
+        assert!(error.contains("timed out"), "{error}");
     }
 }
