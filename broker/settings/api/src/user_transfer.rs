@@ -118,7 +118,7 @@ pub struct UserRecords {
     pub keep_old_seconds: Option<u32>,
     /// `existing` of a preview. The import fails with 409 if it would change another existing user, or create one of these.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replace_only: Option<BTreeSet<String>>,
+    pub replace_only: Option<Vec<String>>,
 }
 
 /// CSV or JSON file of users.

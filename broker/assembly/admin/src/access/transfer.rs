@@ -167,7 +167,7 @@ async fn validate(call: &Call, scope: &Scope, records: UserRecords) -> Answer<Im
     let mut import = Import {
         superusers: superusers(call, scope, &records)?,
         keep_old: profiles::overlap(records.keep_old_seconds),
-        replace_only: records.replace_only,
+        replace_only: records.replace_only.map(BTreeSet::from_iter),
         ..Import::default()
     };
     if records.users.len() > MAX_USERS_PER_IMPORT {
