@@ -198,7 +198,7 @@ responses! {
         pub toml: String,
     } optional {
         /// Rules of a plugin `builtin:rules`. Their conditions have `value_text`, which is the `value` as written in TOML.
-        pub rules: Option<Vec<Value>>,
+        pub rules: Option<Vec<Map<String, Value>>>,
     }
 
     /// Result of a change of the managed settings.

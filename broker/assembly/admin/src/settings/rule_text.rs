@@ -7,13 +7,13 @@ use dunlin_config::managed::{format_value, parse_toml};
 use serde_json::{Map, Value};
 
 /// Returns the rules of a plugin with `value_text`, or `None` for other objects.
-pub fn rules_of(object: &Value) -> Option<Vec<Value>> {
+pub fn rules_of(object: &Value) -> Option<Vec<Map<String, Value>>> {
     if object["path"] != "builtin:rules" {
         return None;
     }
-    let rules = object["config"]["rules"].as_array();
-    let mut rules = rules.cloned().unwrap_or_default();
-    for rule in rules.iter_mut().filter_map(Value::as_object_mut) {
+    let rules = object["config"]["rules"].as_array().into_iter().flatten();
+    let mut rules = Vec::from_iter(rules.filter_map(Value::as_object).cloned());
+    for rule in &mut rules {
         for condition in conditions(rule) {
             if let Some(value) = condition.remove("value").filter(|value| !value.is_null()) {
                 condition.insert("value_text".into(), format_value(&value).into());
