@@ -80,6 +80,7 @@ mod ordered;
 mod plugin;
 pub mod random;
 pub mod rfc3339;
+mod scan;
 #[path = "sparkplug/mod.rs"]
 pub mod sparkplug;
 pub mod tcp;

@@ -3,9 +3,9 @@
 use super::{
     error::ParseError,
     escape::{Escape, IN_ESCAPE_SEQUENCE},
-    scan,
     syntax::{Filter, JsonContext, Part, Placeholder},
 };
+use crate::scan;
 
 /// Returns the first error in a template's text for a kind of result.
 pub fn check(text: &str, parts: &[Part], escape: Escape) -> Result<(), ParseError> {

@@ -2,8 +2,7 @@
 
 use std::{error::Error, fmt};
 
-use super::scan::TOO_DEEP;
-use crate::sparkplug;
+use crate::{scan::TOO_DEEP, sparkplug};
 
 /// Number of characters that an error shows before and after its position.
 const EXCERPT_CHARS: usize = 60;

@@ -5,7 +5,6 @@ use std::{borrow::Cow, cell::OnceCell};
 use super::{
     error::{Reason, RenderError},
     path::{self, PathCache},
-    scan::{self, Invalid},
     syntax::Step,
     value::Value,
 };
@@ -13,6 +12,7 @@ use crate::{
     Property, Qos,
     connector::{Batch, Message, Metadata},
     host,
+    scan::{self, Invalid},
     sparkplug::{self, Birth, LazyBirth},
 };
 

@@ -30,7 +30,6 @@ mod input;
 mod parse;
 mod path;
 mod render;
-mod scan;
 mod scope;
 mod syntax;
 mod value;

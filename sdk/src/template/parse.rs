@@ -5,11 +5,10 @@ use std::mem;
 use super::{
     arithmetic::{MAX_DECIMALS, Number, Operation},
     error::ParseError,
-    scan,
     scope::Scope,
     syntax::{Filter, JsonContext, Part, Placeholder, Source, Step},
 };
-use crate::connector::Metadata;
+use crate::{connector::Metadata, scan};
 
 /// Parses a template.
 pub fn parts(text: &str, scope: Scope<'_>) -> Result<Vec<Part>, ParseError> {

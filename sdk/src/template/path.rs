@@ -2,7 +2,8 @@
 
 use std::{cell::RefCell, collections::BTreeMap, ops::Range};
 
-use super::{scan, syntax::Step};
+use super::syntax::Step;
+use crate::scan;
 
 /// Positions of the paths that have been looked up in one document. Has at most one entry for each
 /// placeholder in the configuration.

@@ -2,7 +2,8 @@
 
 use std::{borrow::Cow, collections::HashMap};
 
-use super::{error::Reason, scan};
+use super::error::Reason;
+use crate::scan;
 
 /// Maximum number of items in an array or object that is split. It equals the broker's limit for
 /// the messages derived from one message.
