@@ -4,6 +4,7 @@
 #![allow(dead_code, reason = "each target uses one of the functions")]
 
 use dunlin_sdk::connector::Message;
+use dunlin_sdk::document::Document;
 use dunlin_sdk::sparkplug::{Birth, complete_prefix, decompress_prefix, to_json};
 use dunlin_sdk::template::{Escape, Input, Template};
 use serde::de::IgnoredAny;
@@ -25,13 +26,16 @@ pub fn sparkplug(input: &[u8]) {
 }
 
 /// Checks that no message breaks the structure of a result. `input` has a line with a template, a line with a topic, and
-/// then the payload.
+/// then the payload, which a [`Document`] must read as `serde_json` does.
 pub fn template(input: &[u8]) {
     let mut parts = input.splitn(3, |byte| *byte == b'\n');
     let text = String::from_utf8_lossy(parts.next().unwrap_or_default());
     let topic = String::from_utf8_lossy(parts.next().unwrap_or_default());
     let topic = topic.replace(['+', '#', '\0'], "");
     let message = Message::new(topic, parts.next().unwrap_or_default());
+    let document = Document::parse(&message.payload);
+    let expected = serde_json::from_slice(&message.payload).ok();
+    assert_eq!(document.map(|found| found.root().to_value()), expected);
     let template = match Template::parse(&text) {
         Ok(template) => template,
         Err(error) => return assert!(!error.to_string().is_empty()),

@@ -1,6 +1,6 @@
 //! Conditions in the configuration of a plugin, such as `{"at": "/celsius", "is": ">", "value": 30}`.
 
-use std::{cmp::Ordering, fmt};
+use std::{borrow::Borrow, cmp::Ordering, fmt};
 
 use serde::Deserialize;
 use serde_json::{Number, Value};
@@ -71,18 +71,22 @@ impl<At: fmt::Display> Condition<At> {
     /// Returns whether the condition is true for `found`, the values that [`at`](Self::at) has
     /// selected from a message.
     pub fn holds(&self, found: &[&Value]) -> bool {
+        self.holds_for(found, |value| *value)
+    }
+
+    /// Like [`holds`](Self::holds), but converts only the values that it has to compare to JSON.
+    pub fn holds_for<T, V: Borrow<Value>>(&self, found: &[T], to_json: impl Fn(&T) -> V) -> bool {
         let expected = self.value.as_ref().unwrap_or(&Value::Null);
+        let values = || found.iter().map(&to_json);
         let any = |fits: fn(Ordering) -> bool| {
-            found
-                .iter()
-                .any(|value| order(value, expected).is_some_and(fits))
+            values().any(|value| order(value.borrow(), expected).is_some_and(fits))
         };
         match self.is {
             Comparison::Present => !found.is_empty(),
             Comparison::Absent => found.is_empty(),
-            Comparison::Equal => found.iter().any(|value| equal(value, expected)),
+            Comparison::Equal => values().any(|value| equal(value.borrow(), expected)),
             Comparison::NotEqual => {
-                found.is_empty() || found.iter().any(|value| !equal(value, expected))
+                found.is_empty() || values().any(|value| !equal(value.borrow(), expected))
             }
             Comparison::Less => any(Ordering::is_lt),
             Comparison::LessOrEqual => any(Ordering::is_le),

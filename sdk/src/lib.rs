@@ -68,6 +68,7 @@ pub mod clock;
 pub mod condition;
 pub mod connector;
 pub mod crypto;
+pub mod document;
 mod encoding;
 mod export;
 pub mod filter;

@@ -7,7 +7,7 @@ use super::{
     syntax::{Filter, JsonContext, Placeholder, Source},
     value::Value,
 };
-use crate::encoding::PERCENT_ENCODED;
+use crate::{encoding::PERCENT_ENCODED, scan};
 
 /// Maximum size of a result, unless its kind has a lower limit.
 pub const MAX_OUTPUT_BYTES: usize = 16 << 20;
@@ -144,7 +144,9 @@ impl<'b> Output<'b> {
 
     fn json_text(&mut self, text: &str) -> Result<(), Reason> {
         let mut rest = text.as_bytes();
-        while let Some(at) = rest.iter().position(|b| matches!(b, ..0x20 | b'"' | b'\\')) {
+        while let at = scan::skip_plain_text(rest, 0)
+            && at < rest.len()
+        {
             self.push(&rest[..at])?;
             match rest[at] {
                 b'\n' => self.push(b"\\n"),
@@ -199,9 +201,9 @@ impl<'b> Output<'b> {
         // `{1}` and `{#}` may start the topic with `$`, because the configured topic filter
         // restricts their values.
         let is_wildcard = matches!(source, Source::SingleWildcard(_) | Source::MultiWildcard(_));
-        let reason = if text.contains(['+', '#', '\0']) {
+        let reason = if text.bytes().any(|byte| matches!(byte, b'+' | b'#' | 0)) {
             "a topic must not contain wildcards or U+0000"
-        } else if !has_levels && text.contains('/') {
+        } else if !has_levels && text.bytes().any(|byte| byte == b'/') {
             "a topic level must not contain a slash"
         } else if !is_wildcard && text.starts_with('$') && self.written().is_empty() {
             "a value must not start a topic with $"

@@ -11,10 +11,15 @@ use super::{
 use crate::{
     Property, Qos,
     connector::{Batch, Message, Metadata},
+    document::Index,
     host,
-    scan::{self, Invalid},
+    scan::{self, Invalid, Observer},
     sparkplug::{self, Birth, LazyBirth},
 };
+
+/// Maximum size of a payload whose values are indexed, which takes up to 20 times as much memory. Larger ones are
+/// scanned for each path.
+const MAX_INDEXED_BYTES: usize = 64 << 10;
 
 /// Message for rendering templates. Validates a JSON payload, or decodes a Sparkplug payload, on
 /// first use and only once.
@@ -33,6 +38,8 @@ pub struct Input<'a> {
 /// parsed again for each.
 #[derive(Default)]
 struct Cache {
+    /// Exists if the payload was validated in order to look up a path.
+    payload_index: OnceCell<Index>,
     payload_paths: PathCache,
     sparkplug: OnceCell<Result<String, sparkplug::Error>>,
     sparkplug_paths: PathCache,
@@ -242,18 +249,36 @@ impl<'a> Input<'a> {
 
     /// Returns the validated JSON payload without surrounding whitespace.
     pub(super) fn document(&self) -> Result<&'a str, Reason> {
-        *self.document.get_or_init(|| {
-            let text = str::from_utf8(self.json_bytes()).map_err(|_| Reason::NotJson)?;
-            scan::document(text).map_err(|invalid| match invalid {
-                Invalid::Syntax(_) => Reason::NotJson,
-                Invalid::TooDeep(_) => Reason::TooDeep,
-            })
-        })
+        *self.document.get_or_init(|| self.validate(&mut ()))
     }
 
     /// Returns the value at a path in a JSON payload.
     pub(super) fn field(&self, path: &[Step]) -> Result<Value<'a>, Reason> {
-        self.find(self.document()?, path, &self.cache().payload_paths)
+        let json = (*self.document.get_or_init(|| self.validate_and_index()))?;
+        let Some(index) = self.cache().payload_index.get() else {
+            return self.find(json, path, &self.cache().payload_paths);
+        };
+        let found = path::find_indexed(json, index, path);
+        found.map(Value::from_json).ok_or(Reason::Missing)
+    }
+
+    fn validate_and_index(&self) -> Result<&'a str, Reason> {
+        let length = self.fields.payload.len();
+        if length > MAX_INDEXED_BYTES {
+            return self.validate(&mut ());
+        }
+        let mut index = Index::for_length(length);
+        let json = self.validate(&mut index)?;
+        self.cache().payload_index.get_or_init(|| index);
+        Ok(json)
+    }
+
+    fn validate(&self, observer: &mut impl Observer) -> Result<&'a str, Reason> {
+        let text = str::from_utf8(self.json_bytes()).map_err(|_| Reason::NotJson)?;
+        scan::document(text, observer).map_err(|invalid| match invalid {
+            Invalid::Syntax(_) => Reason::NotJson,
+            Invalid::TooDeep(_) => Reason::TooDeep,
+        })
     }
 
     /// Returns the value at a path in a Sparkplug payload.

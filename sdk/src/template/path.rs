@@ -3,7 +3,7 @@
 use std::{cell::RefCell, collections::BTreeMap, ops::Range};
 
 use super::syntax::Step;
-use crate::scan;
+use crate::{document::Index, scan};
 
 /// Positions of the paths that have been looked up in one document. Has at most one entry for each
 /// placeholder in the configuration.
@@ -30,6 +30,17 @@ impl PathCache {
 /// Returns the JSON at a path.
 pub fn find<'a>(json: &'a str, path: &[Step]) -> Option<&'a str> {
     path.iter().try_fold(json, child)
+}
+
+/// Like [`find`], but skips other values with the index of `json`.
+pub fn find_indexed<'a>(json: &'a str, index: &Index, path: &[Step]) -> Option<&'a str> {
+    let found = path
+        .iter()
+        .try_fold(index.root(json), |node, step| match step {
+            Step::Member(name) => node.member(name),
+            Step::Element(index) => node.element(*index),
+        });
+    Some(&json[found?.span()])
 }
 
 /// Returns a member of an object or an element of an array.

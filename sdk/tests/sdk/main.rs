@@ -3,6 +3,8 @@
 mod bindings;
 mod components;
 mod corpus;
+mod document;
+mod random_json;
 mod sparkplug;
 mod template;
 mod templates;
