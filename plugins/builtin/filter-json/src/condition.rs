@@ -1,6 +1,6 @@
 //! Conditions for dropping messages.
 
-use serde_json::Value;
+use dunlin_sdk::document::Node;
 
 use crate::path::JsonPath;
 
@@ -8,13 +8,14 @@ use crate::path::JsonPath;
 pub type Condition = dunlin_sdk::condition::Condition<JsonPath>;
 
 /// Returns whether a condition is true for a payload.
-pub fn holds(condition: &Condition, json: &Value) -> bool {
-    condition.holds(&condition.at.find(json))
+pub fn holds(condition: &Condition, json: Node<'_>) -> bool {
+    condition.holds_for(&condition.at.find(json), |found| found.to_value())
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use dunlin_sdk::document::Document;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -30,7 +31,10 @@ mod tests {
     fn condition_applies_to_any_value_type() {
         let json = json!({
             "n": 5, "s": "m", "list": [1, 9], "null": null, "big": 9007199254740993_u64,
-        });
+        })
+        .to_string();
+        let document = Document::parse(json.as_bytes()).unwrap();
+        let json = document.root();
         for (at, is, value, expected) in [
             ("/n", "=", json!(5.0), true),
             ("/n", "=", json!("5"), false),
@@ -49,7 +53,7 @@ mod tests {
             ("/x", "<=", json!(1), false),
         ] {
             let condition = condition(at, is, Some(value));
-            assert_eq!(holds(&condition, &json), expected, "{condition}");
+            assert_eq!(holds(&condition, json), expected, "{condition}");
         }
         for (at, is, expected) in [
             ("/n", "present", true),
@@ -58,11 +62,7 @@ mod tests {
             ("/x", "absent", true),
             ("/n", "absent", false),
         ] {
-            assert_eq!(
-                holds(&condition(at, is, None), &json),
-                expected,
-                "{at} {is}"
-            );
+            assert_eq!(holds(&condition(at, is, None), json), expected, "{at} {is}");
         }
     }
 

@@ -3,19 +3,18 @@
 //! Changed payloads are written as compact JSON with fields sorted by name. Numbers keep their original notation.
 #![forbid(unsafe_code)]
 
-use dunlin_sdk::{Client, Filter, Manifest, Message, Plugin, Verdict, topic};
+use dunlin_sdk::{Client, Filter, Manifest, Message, Plugin, Verdict, document::Document, topic};
 use serde::Deserialize;
-use serde_json::Value;
 
 pub mod condition;
+pub mod draft;
 pub mod path;
 pub mod redact;
-pub mod verbatim;
 
 use condition::Condition;
+use draft::Draft;
 use path::JsonPath;
 use redact::Redaction;
-use verbatim::Verbatim;
 
 /// Plugin with its configuration.
 #[derive(Deserialize)]
@@ -99,40 +98,29 @@ impl Rule {
     }
 
     fn apply(&self, payload: &[u8]) -> Verdict {
-        let Ok(original) = serde_json::from_slice::<Value>(payload) else {
+        let Some(document) = Document::parse(payload) else {
             return match self.not_json {
                 NotJson::Pass => Verdict::Pass,
                 NotJson::Drop => Verdict::Drop("not JSON".into()),
             };
         };
-        if let Some(condition) = self.drop.iter().find(|it| condition::holds(it, &original)) {
+        let original = document.root();
+        if let Some(condition) = self.drop.iter().find(|it| condition::holds(it, original)) {
             return Verdict::Drop(condition.to_string());
         }
-        let mut changed = match &self.keep {
-            Some(paths) => path::keep(&original, paths),
-            None => original.clone(),
+        let mut draft = match &self.keep {
+            Some(paths) => Draft::keep(original, paths),
+            None => Draft::from(original),
         };
         for redaction in &self.redact {
-            redaction.apply(&mut changed);
+            redaction.apply(&mut draft);
         }
-        if changed == original {
-            Verdict::Pass
-        } else {
-            let rewritten = self.rewrite(payload);
-            Verdict::payload(rewritten.unwrap_or_else(|| changed.to_string()))
+        if draft.equals_original() {
+            return Verdict::Pass;
         }
-    }
-
-    /// Applies the changes to the original text, so that numbers keep their notation.
-    fn rewrite(&self, payload: &[u8]) -> Option<String> {
-        let mut json = Verbatim::parse(std::str::from_utf8(payload).ok()?)?;
-        if let Some(paths) = &self.keep {
-            json.remove_all_except(paths);
-        }
-        for redaction in &self.redact {
-            json.replace(redaction.path(), |value| redaction.replacement(value));
-        }
-        Some(json.to_string())
+        let mut changed = Vec::with_capacity(payload.len());
+        draft.write(&mut changed);
+        Verdict::payload(changed)
     }
 }
 

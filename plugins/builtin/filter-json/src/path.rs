@@ -1,14 +1,23 @@
 //! JSON pointers (RFC 6901) with the wildcard `*` for all elements or fields.
 
+use dunlin_sdk::document::Node;
 use serde::Deserialize;
-use serde_json::{Map, Value};
 
 /// Path to one or more JSON values.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct JsonPath {
     text: String,
-    parts: Vec<String>,
+    steps: Vec<Step>,
+}
+
+/// Part of a path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// All elements or fields.
+    All,
+    /// The field with this name, or the element with this index if the name is a number.
+    One { name: String, index: Option<usize> },
 }
 
 impl TryFrom<String> for JsonPath {
@@ -22,8 +31,15 @@ impl TryFrom<String> for JsonPath {
         if parts.next().is_none_or(|first| !first.is_empty()) {
             return Err(format!("{text:?} must begin with a slash"));
         }
-        let parts = parts.collect();
-        Ok(JsonPath { text, parts })
+        let step = |name: String| {
+            if name == "*" {
+                return Step::All;
+            }
+            let index = name.parse().ok();
+            Step::One { name, index }
+        };
+        let steps = parts.map(step).collect();
+        Ok(JsonPath { text, steps })
     }
 }
 
@@ -35,111 +51,38 @@ impl std::fmt::Display for JsonPath {
 
 impl JsonPath {
     /// Returns all values at the path.
-    pub fn find<'a>(&self, json: &'a Value) -> Vec<&'a Value> {
-        let mut found = vec![json];
-        for part in &self.parts {
-            found = found
-                .into_iter()
-                .flat_map(|json| children(json, part))
-                .collect();
-        }
+    pub fn find<'a>(&self, json: Node<'a>) -> Vec<Node<'a>> {
+        let mut found = Vec::new();
+        find(json, &self.steps, &mut found);
         found
     }
 
-    /// Calls `change` for each value at the path.
-    pub fn change(&self, json: &mut Value, change: &mut impl FnMut(&mut Value)) {
-        change_at(json, &self.parts, change);
+    /// Returns the steps from the root to the values.
+    pub fn steps(&self) -> &[Step] {
+        &self.steps
     }
 }
 
-/// Returns a copy that contains only the values at the given paths.
-///
-/// Arrays become shorter if some of their elements are removed completely. The order stays the same.
-pub fn keep(json: &Value, paths: &[JsonPath]) -> Value {
-    let paths: Vec<&[String]> = paths.iter().map(|path| path.parts.as_slice()).collect();
-    copy_selected(json, &paths).unwrap_or_else(|| match json {
-        Value::Array(_) => Value::Array(Vec::new()),
-        _ => Value::Object(Map::new()),
-    })
-}
-
-fn copy_selected(json: &Value, paths: &[&[String]]) -> Option<Value> {
-    if paths.iter().any(|path| path.is_empty()) {
-        return Some(json.clone());
-    }
-    let below = |name: &str| -> Vec<&[String]> {
-        let fitting = paths
-            .iter()
-            .filter(|path| path[0] == name || path[0] == "*");
-        fitting.map(|path| &path[1..]).collect()
-    };
-    match json {
-        Value::Object(fields) => {
-            let mut some = Map::new();
-            for (name, value) in fields {
-                if let Some(value) = copy_selected(value, &below(name)) {
-                    some.insert(name.clone(), value);
-                }
-            }
-            (!some.is_empty()).then_some(Value::Object(some))
-        }
-        Value::Array(values) => {
-            let values = values.iter().enumerate();
-            let some: Vec<Value> = values
-                .filter_map(|(at, value)| copy_selected(value, &below(&at.to_string())))
-                .collect();
-            (!some.is_empty()).then_some(Value::Array(some))
-        }
-        _ => None,
-    }
-}
-
-fn children<'a>(json: &'a Value, part: &str) -> Vec<&'a Value> {
-    match json {
-        Value::Object(fields) if part == "*" => fields.values().collect(),
-        Value::Object(fields) => fields.get(part).into_iter().collect(),
-        Value::Array(values) if part == "*" => values.iter().collect(),
-        Value::Array(values) => {
-            let at = part.parse::<usize>().ok();
-            at.and_then(|at| values.get(at)).into_iter().collect()
-        }
-        _ => Vec::new(),
-    }
-}
-
-fn change_at(json: &mut Value, parts: &[String], change: &mut impl FnMut(&mut Value)) {
-    let Some((part, rest)) = parts.split_first() else {
-        return change(json);
-    };
-    match json {
-        Value::Object(fields) if part == "*" => {
-            fields
-                .values_mut()
-                .for_each(|value| change_at(value, rest, change));
-        }
-        Value::Object(fields) => {
-            if let Some(value) = fields.get_mut(part) {
-                change_at(value, rest, change);
+fn find<'a>(json: Node<'a>, steps: &[Step], found: &mut Vec<Node<'a>>) {
+    match steps {
+        [] => found.push(json),
+        [Step::All, rest @ ..] => {
+            for child in json.distinct_children() {
+                find(child, rest, found);
             }
         }
-        Value::Array(values) if part == "*" => {
-            values
-                .iter_mut()
-                .for_each(|value| change_at(value, rest, change));
-        }
-        Value::Array(values) => {
-            let at = part.parse::<usize>().ok();
-            if let Some(value) = at.and_then(|at| values.get_mut(at)) {
-                change_at(value, rest, change);
+        [Step::One { name, index }, rest @ ..] => {
+            if let Some(child) = json.member(name).or_else(|| json.element((*index)?)) {
+                find(child, rest, found);
             }
         }
-        _ => {}
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use dunlin_sdk::document::Document;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -150,6 +93,8 @@ mod tests {
     #[test]
     fn path_finds_existing_values() {
         let json = json!({"a": [{"b": 1}, {"b": 2}, {}], "c/d": {"~": 3}});
+        let payload = json.to_string();
+        let document = Document::parse(payload.as_bytes()).unwrap();
         for (text, expected) in [
             ("", vec![json.clone()]),
             ("/a/1/b", vec![json!(2)]),
@@ -160,29 +105,10 @@ mod tests {
             ("/a/7", vec![]),
             ("/a/b", vec![]),
         ] {
-            let found: Vec<Value> = path(text).find(&json).into_iter().cloned().collect();
+            let found = path(text).find(document.root());
+            let found: Vec<Value> = found.into_iter().map(Node::to_value).collect();
             assert_eq!(found, expected, "{text}");
         }
-    }
-
-    #[test]
-    fn only_selected_fields_are_kept() {
-        let json = json!({"a": 1, "b": {"c": 2, "d": 3}, "e": [{"f": 4, "g": 5}, 6]});
-        for (paths, expected) in [
-            (vec!["/a"], json!({"a": 1})),
-            (
-                vec!["/b/c", "/e/*/f"],
-                json!({"b": {"c": 2}, "e": [{"f": 4}]}),
-            ),
-            (vec!["/b", "/b/c"], json!({"b": {"c": 2, "d": 3}})),
-            (vec!["/x"], json!({})),
-            (vec![], json!({})),
-            (vec![""], json.clone()),
-        ] {
-            let paths: Vec<JsonPath> = paths.into_iter().map(path).collect();
-            assert_eq!(keep(&json, &paths), expected, "{paths:?}");
-        }
-        assert_eq!(keep(&json!(1), &[path("/a")]), json!({}));
     }
 
     #[test]

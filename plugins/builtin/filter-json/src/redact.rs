@@ -1,12 +1,14 @@
 //! Redaction of confidential values.
 
+use std::{borrow::Cow, cell::OnceCell};
+
 use data_encoding::HEXLOWER;
 use hmac::{Hmac, KeyInit, Mac};
 use serde::Deserialize;
 use serde_json::Value;
 use sha2::Sha256;
 
-use crate::path::JsonPath;
+use crate::{draft::Draft, path::JsonPath};
 
 /// Length of a hash in bytes. It is written as 32 hexadecimal digits.
 const HASH_BYTES: usize = 16;
@@ -18,6 +20,9 @@ pub struct Redaction {
     at: JsonPath,
     with: Option<Value>,
     hash: Option<String>,
+    /// State after the key, which takes as long to hash as a short value.
+    #[serde(skip)]
+    keyed: OnceCell<Hmac<Sha256>>,
 }
 
 impl Redaction {
@@ -37,44 +42,38 @@ impl Redaction {
     }
 
     /// Replaces all values at the path.
-    pub fn apply(&self, json: &mut Value) {
-        self.at
-            .change(json, &mut |value| *value = self.replacement(value));
+    pub fn apply<'a>(&'a self, json: &mut Draft<'a>) {
+        json.replace(self.at.steps(), &|value| match &self.hash {
+            Some(key) => Cow::Owned(self.hash(key, &value.to_value()).into()),
+            None => Cow::Borrowed(self.with.as_ref().unwrap_or(&Value::Null)),
+        });
     }
 
-    /// Returns the path of the values to redact.
-    pub fn path(&self) -> &JsonPath {
-        &self.at
+    /// Returns the HMAC-SHA-256 of a value. A hash without a key would allow guessing values with few possibilities.
+    fn hash(&self, key: &str, value: &Value) -> String {
+        let keyed = || Hmac::new_from_slice(key.as_bytes()).expect("HMAC takes keys of any length");
+        let mut mac = self.keyed.get_or_init(keyed).clone();
+        mac.update(value.to_string().as_bytes());
+        let hash = mac.finalize().into_bytes();
+        HEXLOWER.encode(&hash[..HASH_BYTES])
     }
-
-    /// Returns the replacement for a value.
-    pub fn replacement(&self, value: &Value) -> Value {
-        match &self.hash {
-            Some(key) => Value::String(hash(key.as_bytes(), value)),
-            None => self.with.clone().unwrap_or(Value::Null),
-        }
-    }
-}
-
-/// Returns the HMAC-SHA-256 of a value. A hash without a key would allow guessing values with few possibilities.
-fn hash(key: &[u8], value: &Value) -> String {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
-    mac.update(value.to_string().as_bytes());
-    let hash = mac.finalize().into_bytes();
-    HEXLOWER.encode(&hash[..HASH_BYTES])
 }
 
 #[cfg(test)]
 mod tests {
+    use dunlin_sdk::document::Document;
     use serde_json::json;
 
     use super::*;
 
-    fn redacted(redaction: Value, mut json: Value) -> Value {
+    fn redacted(redaction: Value, json: Value) -> Value {
         let redaction: Redaction = serde_json::from_value(redaction).unwrap();
         redaction.check().unwrap();
-        redaction.apply(&mut json);
-        json
+        let payload = json.to_string();
+        let document = Document::parse(payload.as_bytes()).unwrap();
+        let mut draft = Draft::from(document.root());
+        redaction.apply(&mut draft);
+        draft.to_value()
     }
 
     #[test]

@@ -1,6 +1,22 @@
 use dunlin_sdk::cases;
+use serde_json::{Value, json};
 
 use super::*;
+
+#[path = "../../../../sdk/tests/sdk/random_json.rs"]
+mod random_json;
+mod reference;
+
+/// Returns the payload that a rule forwards.
+fn forwarded(mut rule: Value, payload: &str) -> String {
+    rule["topics"] = json!(["t"]);
+    let mut plugin: FilterJson = cases::configure(&json!({"rules": [rule]}).to_string()).unwrap();
+    match plugin.on_publish(&Client::new("c"), &Message::new("t", payload)) {
+        Verdict::Pass => payload.to_owned(),
+        Verdict::Replace(new) => String::from_utf8(new.payload.unwrap()).unwrap(),
+        Verdict::Drop(reason) => panic!("{payload}: {reason}"),
+    }
+}
 
 #[test]
 fn recorded_cases_pass() {
@@ -29,6 +45,31 @@ fn numbers_keep_their_notation() {
         let payload = String::from_utf8(replacement.payload.unwrap()).unwrap();
         assert_eq!(payload, format!(r#"{{"n":{number},"x":null}}"#));
     }
+}
+
+#[test]
+fn only_selected_fields_are_kept() {
+    let payload = r#"{"a": 1, "b": {"c": 2, "d": 3}, "e": [{"f": 4, "g": 5}, 6]}"#;
+    for (paths, expected) in [
+        (json!(["/a"]), r#"{"a":1}"#),
+        (json!(["/b/c", "/e/*/f"]), r#"{"b":{"c":2},"e":[{"f":4}]}"#),
+        (json!(["/b", "/b/c"]), r#"{"b":{"c":2,"d":3}}"#),
+        (json!(["/x"]), "{}"),
+        (json!([]), "{}"),
+        (json!([""]), payload),
+    ] {
+        assert_eq!(forwarded(json!({"keep": paths}), payload), expected);
+    }
+    assert_eq!(forwarded(json!({"keep": ["/a"]}), "1"), "{}");
+}
+
+#[test]
+fn changed_payloads_are_compact_and_sorted() {
+    let rule = json!({"redact": [{"at": "/x", "with": {"was": 5.0, "is": 3}}]});
+    let payload = r#"{ "x": 1, "b": [1.10, -0, 1E+5, true, null, {}, []], "a": 1, "\u0061": "7 \" \/ 8\\", "x": 2 }"#;
+    let expected =
+        r#"{"a":"7 \" / 8\\","b":[1.10,-0,1E+5,true,null,{},[]],"x":{"is":3,"was":5.0}}"#;
+    assert_eq!(forwarded(rule, payload), expected);
 }
 
 #[test]
