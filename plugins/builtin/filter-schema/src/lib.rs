@@ -2,17 +2,22 @@
 //!
 //! The plugin never changes messages, and doesn't load the schemas of external references.
 
+use std::cell::LazyCell;
+
 use dunlin_json_schema::{Formats, Schema};
-use dunlin_sdk::{Client, Filter, Manifest, Message, Plugin, Verdict, topic};
+use dunlin_sdk::{Client, Filter, Manifest, Message, Plugin, Verdict, document::Document, topic};
 use serde::Deserialize;
 use serde_json::Value;
 
 #[cfg(target_arch = "wasm32")]
 mod hash_seed;
+mod parts;
 mod violation;
 
+use parts::Parts;
+
 /// Maximum nesting of a payload. With a recursive schema, deeper ones could overflow the stack.
-const MAX_DEPTH: usize = 32;
+const MAX_DEPTH: u32 = 32;
 
 /// Plugin with its configuration.
 #[derive(Deserialize)]
@@ -35,6 +40,7 @@ struct SchemaConfig {
 struct Validator {
     topics: Vec<String>,
     schema: Schema,
+    parts: Parts,
 }
 
 impl Plugin for FilterSchema {
@@ -78,14 +84,23 @@ impl Filter for FilterSchema {
         if validators.peek().is_none() || message.retain && message.payload.is_empty() {
             return Verdict::Pass;
         }
-        let json = match parse(&message.payload) {
-            Ok(json) => json,
+        let document = match parse(&message.payload) {
+            Ok(document) => document,
             Err(cause) => return Verdict::Drop(format!("payload: {cause}")),
         };
-        match validators.find_map(|validator| validator.schema.violations(&json)) {
-            Some(error) => Verdict::Drop(violation::describe(&error)),
-            None => Verdict::Pass,
-        }
+        let whole = LazyCell::new(|| document.root().to_value());
+        let violation = validators.find_map(|validator| match &validator.parts {
+            Parts::All => validator.violation(&whole),
+            parts => validator.violation(&parts.select(document.root())),
+        });
+        violation.map_or(Verdict::Pass, Verdict::Drop)
+    }
+}
+
+impl Validator {
+    fn violation(&self, json: &Value) -> Option<String> {
+        let error = self.schema.violations(json)?;
+        Some(violation::describe(&error))
     }
 }
 
@@ -105,9 +120,14 @@ impl SchemaConfig {
             Value::String(text) => parse_schema(&text)?,
             schema => schema,
         };
+        let parts = Parts::read_by(&schema);
         let schema = Schema::compile(schema, Formats::Enforced)
             .map_err(|error| format!("schema: {error}"))?;
-        Ok(Validator { topics, schema })
+        Ok(Validator {
+            topics,
+            schema,
+            parts,
+        })
     }
 }
 
@@ -122,22 +142,20 @@ fn parse_schema(text: &str) -> Result<Value, String> {
     })
 }
 
-fn parse(payload: &[u8]) -> Result<Value, String> {
+fn parse(payload: &[u8]) -> Result<Document<'_>, String> {
     // Parsers may ignore a byte order mark (RFC 8259, section 8.1).
     let payload = payload.trim_prefix(b"\xef\xbb\xbf");
-    let json = serde_json::from_slice(payload).map_err(|error| format!("not JSON: {error}"))?;
-    if depth(&json) > MAX_DEPTH {
+    let Some(document) = Document::parse(payload) else {
+        // `serde_json` refuses the same payloads, and can tell why.
+        return Err(match serde_json::from_slice::<Value>(payload) {
+            Ok(_) => "not JSON".into(),
+            Err(error) => format!("not JSON: {error}"),
+        });
+    };
+    if document.depth() > MAX_DEPTH {
         return Err(format!("is nested more than {MAX_DEPTH} levels deep"));
     }
-    Ok(json)
-}
-
-fn depth(json: &Value) -> usize {
-    match json {
-        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
-        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
-        _ => 0,
-    }
+    Ok(document)
 }
 
 dunlin_sdk::filter!(FilterSchema);
