@@ -174,6 +174,12 @@ impl Template {
         sources.any(|source| matches!(source, Source::Item(_) | Source::Index | Source::Key))
     }
 
+    /// Returns whether the template contains `{timestamp}`.
+    pub fn uses_timestamp(&self) -> bool {
+        let mut placeholders = self.placeholders();
+        placeholders.any(|placeholder| placeholder.source == Source::Timestamp)
+    }
+
     /// Returns whether the value of any placeholder is missing or `null` when the payload is read
     /// as JSON. The fields of a plain payload such as `ON` count as missing. Those of damaged JSON
     /// don't, because they may be present but unreadable.

@@ -64,10 +64,19 @@ impl RuleConfig {
             self.placeholder("when", &condition.at, scope)
         });
         let places: Vec<_> = places.collect::<Result<_, _>>()?;
+        let split = split.transpose()?;
+        let topic = self.template("topic", &self.topic, scope, Escape::Topic)?;
+        let payload = self.template("payload", payload, scope, escape)?;
+        let uses_timestamp = places
+            .iter()
+            .chain(&split)
+            .chain([&topic, &payload])
+            .any(Template::uses_timestamp);
         Ok(Rule {
-            split: split.transpose()?,
-            topic: self.template("topic", &self.topic, scope, Escape::Topic)?,
-            payload: self.template("payload", payload, scope, escape)?,
+            uses_timestamp,
+            split,
+            topic,
+            payload,
             escape,
             qos: match self.qos {
                 None => None,

@@ -7,7 +7,7 @@ use dunlin_sdk::{
     template::{Fields, Input},
 };
 
-use crate::rule::Rule;
+use crate::rule::{Output, Rule};
 
 /// Minimum time between two log lines of an instance about the same rule.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -23,19 +23,23 @@ pub fn publish_rule_results(
     message: &Message,
     failures: &mut LastFailureLogTimeByRule,
 ) {
-    let rules = rules.iter().enumerate();
     let mut selected = rules
+        .iter()
+        .enumerate()
         .filter(|(_, rule)| rule.applies_to_topic(&message.topic, None))
         .peekable();
     if selected.peek().is_none() {
         return;
     }
+    let needs_time =
+        |rule: &Rule| rule.uses_timestamp && rule.applies_to_topic(&message.topic, None);
+    let time = rules.iter().any(needs_time).then(clock::wall);
     let fields = Fields {
         topic: &message.topic,
         payload: &message.payload,
         qos: message.qos,
         retain: message.retain,
-        timestamp_ms: clock::wall().as_millis().try_into().ok(),
+        timestamp_ms: time.and_then(|time| time.as_millis().try_into().ok()),
         content_type: message.content_type.as_deref(),
         user_properties: Some(&message.user_properties),
         ..Fields::default()
@@ -45,30 +49,26 @@ pub fn publish_rule_results(
         Some(&client.client_id),
         client.username.as_deref(),
     );
+    let mut derived = 0;
     for (index, rule) in selected {
-        let (qos, retain) = (
-            rule.qos.unwrap_or(message.qos),
-            rule.retain.unwrap_or(false),
-        );
-        let results = if message.retain && message.payload.is_empty() {
-            Vec::from_iter(
-                rule.output_clearing_retained_message(&input)
-                    .filter(|_| retain)
-                    .map(Ok),
-            )
-        } else {
-            rule.apply(&input)
-        };
-        let mut derived = 0;
-        for result in results {
-            match result.and_then(|it| broker::publish(&it.topic, it.payload, qos, retain)) {
+        let qos = rule.qos.unwrap_or(message.qos);
+        let retain = rule.retain.unwrap_or(false);
+        let mut publish = |result: Result<Output, String>| {
+            let sent = result.and_then(|it| broker::publish(&it.topic, it.payload, qos, retain));
+            match sent {
                 Ok(()) => derived += 1,
                 Err(error) => failures.report(index, &message.topic, &error),
             }
+        };
+        let clears_topic = message.retain && message.payload.is_empty();
+        if !clears_topic {
+            rule.apply(&input, &mut publish);
+        } else if retain && let Some(output) = rule.output_clearing_retained_message(&input) {
+            publish(Ok(output));
         }
-        if derived > 0 {
-            metrics::add("derived", derived);
-        }
+    }
+    if derived > 0 {
+        metrics::add("derived", derived);
     }
 }
 

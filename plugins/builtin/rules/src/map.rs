@@ -35,7 +35,9 @@ pub fn map(rules: &[Rule], direction: Direction, batch: &[Message]) -> Result<Ve
                         .map(Ok),
                 )
             } else {
-                rule.apply(&input)
+                let mut results = Vec::new();
+                rule.apply(&input, &mut |result| results.push(result));
+                results
             };
             for result in results {
                 let output = result.map_err(|error| format!("rules[{index}]: {error}"))?;

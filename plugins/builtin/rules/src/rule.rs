@@ -22,6 +22,8 @@ pub struct Rule {
     pub escape: Escape,
     pub qos: Option<Qos>,
     pub retain: Option<bool>,
+    /// Whether any template contains `{timestamp}`.
+    pub uses_timestamp: bool,
 }
 
 /// Direction of a message through a remote system, as seen from this broker.
@@ -38,6 +40,9 @@ pub struct Output {
     pub payload: Vec<u8>,
 }
 
+/// Room for the values of a template. Growing a buffer takes longer than rendering into it.
+const VALUE_BYTES: usize = 128;
+
 /// Result of testing a condition.
 type Outcome = Result<bool, RenderError>;
 
@@ -48,42 +53,41 @@ impl Rule {
             && topic::matches(&self.filter, name)
     }
 
-    /// Returns a result for the message, or for each of its items, unless a condition is false.
-    pub fn apply(&self, input: &Input<'_>) -> Vec<Result<Output, String>> {
+    /// Passes a result for the message, or for each of its items, to `emit`, unless a condition is false.
+    pub fn apply(&self, input: &Input<'_>, emit: &mut dyn FnMut(Result<Output, String>)) {
         // Tests the conditions that don't use `{item}` once, before splitting. A message that they exclude then causes
         // no error if it can't be split.
-        let mut outcomes = Vec::with_capacity(self.when.len());
-        for (placeholder, condition) in &self.when {
-            let outcome = (!placeholder.uses_item())
-                .then(|| evaluate_condition(placeholder, condition, input));
-            if outcome == Some(Ok(false)) {
-                return Vec::new();
+        let mut first_error = None;
+        for (at, (placeholder, condition)) in self.when.iter().enumerate() {
+            if placeholder.uses_item() {
+                continue;
             }
-            outcomes.push(outcome);
+            match evaluate_condition(placeholder, condition, input) {
+                Ok(true) => {}
+                Ok(false) => return,
+                Err(error) => _ = first_error.get_or_insert((at, error)),
+            }
         }
-        let result = |input: &Input<'_>| match self.accepts(input, &outcomes) {
-            Ok(true) => Some(self.output(input).map_err(String::from)),
-            Ok(false) => None,
-            Err(error) => Some(Err(error.into())),
+        let accepts = |input: &Input<'_>| self.accepts(input, first_error.as_ref());
+        let mut emit_result = |input: &Input<'_>| match accepts(input) {
+            Ok(true) => emit(self.output(input).map_err(String::from)),
+            Ok(false) => {}
+            Err(error) => emit(Err(error.into())),
         };
         let Some(split) = &self.split else {
-            return Vec::from_iter(result(input));
+            return emit_result(input);
         };
         match split.items_in(input) {
             Ok(items) => {
-                let mut results = Vec::with_capacity(items.len());
                 for (index, item) in items.iter().enumerate() {
                     let input = input.for_item(index, &item.value);
-                    results.extend(result(&input.with_key(item.key.as_deref())));
+                    emit_result(&input.with_key(item.key.as_deref()));
                 }
-                results
             }
             // The message lacks the array to split, so the conditions are tested with `{item}` missing. If one is
             // false, the rule doesn't apply to this message, and the missing array is no error.
-            Err(_) if split.lacks_value(input) && self.accepts(input, &outcomes) == Ok(false) => {
-                Vec::new()
-            }
-            Err(error) => vec![Err(error.into())],
+            Err(_) if split.lacks_value(input) && accepts(input) == Ok(false) => {}
+            Err(error) => emit(Err(error.into())),
         }
     }
 
@@ -96,29 +100,27 @@ impl Rule {
         })
     }
 
-    /// Returns whether all conditions are true. `known` has an entry for each, which is `None` if it is yet to be
-    /// tested.
-    fn accepts(&self, input: &Input<'_>, known: &[Option<Outcome>]) -> Outcome {
-        for ((placeholder, condition), known) in self.when.iter().zip(known) {
-            let outcome = known
-                .clone()
-                .unwrap_or_else(|| evaluate_condition(placeholder, condition, input));
-            if !outcome? {
+    /// Returns whether all conditions with `{item}` are true. `first_error` is the first of the other conditions that
+    /// has failed, with its position. It is the result unless an earlier condition decides.
+    fn accepts(&self, input: &Input<'_>, first_error: Option<&(usize, RenderError)>) -> Outcome {
+        let end = first_error.map_or(self.when.len(), |(at, _)| *at);
+        for (placeholder, condition) in &self.when[..end] {
+            if placeholder.uses_item() && !evaluate_condition(placeholder, condition, input)? {
                 return Ok(false);
             }
         }
-        Ok(true)
+        first_error.map_or(Ok(true), |(_, error)| Err(error.clone()))
     }
 
     fn output(&self, input: &Input<'_>) -> Result<Output, RenderError> {
         let topic = self.render_topic(input)?;
-        let mut payload = Vec::with_capacity(self.payload.as_str().len());
+        let mut payload = Vec::with_capacity(self.payload.as_str().len() + VALUE_BYTES);
         self.payload.render(input, self.escape, &mut payload)?;
         Ok(Output { topic, payload })
     }
 
     fn render_topic(&self, input: &Input<'_>) -> Result<String, RenderError> {
-        let mut topic = Vec::with_capacity(self.topic.as_str().len());
+        let mut topic = Vec::with_capacity(self.topic.as_str().len() + VALUE_BYTES);
         self.topic.render(input, Escape::Topic, &mut topic)?;
         String::from_utf8(topic).map_err(|_| Reason::NotUtf8.into())
     }

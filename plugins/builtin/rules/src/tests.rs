@@ -16,7 +16,9 @@ fn results(mut rule: serde_json::Value, payload: &str) -> Vec<String> {
     rule["filter"] = json!("t");
     let plugin: Rules = cases::configure(&json!({"rules": [rule]}).to_string()).unwrap();
     let message = dunlin_sdk::connector::Message::new("t", payload);
-    let results = plugin.rules[0].apply(&dunlin_sdk::template::Input::new(&message));
+    let input = dunlin_sdk::template::Input::new(&message);
+    let mut results = Vec::new();
+    plugin.rules[0].apply(&input, &mut |result| results.push(result));
     let describe = |result| match result {
         Ok(rule::Output { topic, payload }) => {
             format!("{topic} {}", String::from_utf8_lossy(&payload))
@@ -169,4 +171,24 @@ fn unsuitable_payloads_are_counted_by_the_filter_and_fail_the_map() {
     let by_rule = ["failed_rule_0", "failed_rule_2"].map(mock::counter);
     assert_eq!(by_rule, [0, 3]);
     assert_eq!(mock::published(), []);
+}
+
+#[test]
+fn the_timestamp_is_available_in_each_template() {
+    mock::time(std::time::Duration::from_secs(7));
+    let is_now = json!({"at": "{timestamp}", "is": "=", "value": 7000});
+    let config = json!({"rules": [
+        {"filter": "a", "topic": "at/{timestamp}"},
+        {"filter": "b", "topic": "payload", "payload": "{timestamp}"},
+        {"filter": "c", "topic": "when", "when": [is_now]},
+    ]});
+    let mut plugin: Rules = cases::configure(&config.to_string()).unwrap();
+    for topic in ["a", "b", "c"] {
+        plugin.on_publish(&Client::new("c"), &Message::new(topic, "1"));
+    }
+    let published = mock::published().into_iter();
+    let published: Vec<_> = published
+        .map(|it| format!("{} {}", it.topic, it.payload.escape_ascii()))
+        .collect();
+    assert_eq!(published, ["at/7000 1", "payload 7000", "when 1"]);
 }
