@@ -39,16 +39,19 @@ pub fn matches(filter: &str, topic: &str) -> bool {
     if topic.starts_with('$') && filter.starts_with(['+', '#']) {
         return false;
     }
-    let mut names = topic.split('/');
-    let mut filters = filter.split('/');
-    loop {
-        match (filters.next(), names.next()) {
-            (Some("#"), _) | (None, None) => return true,
-            (Some("+"), Some(name)) if name != "#" => {}
-            (Some(filter), Some(name)) if filter == name => {}
+    // Splitting a `str` costs more for levels of the usual length.
+    let is_slash = |byte: &u8| *byte == b'/';
+    let mut names = topic.as_bytes().split(is_slash);
+    for level in filter.as_bytes().split(is_slash) {
+        if level == b"#" {
+            return true;
+        }
+        match names.next() {
+            Some(name) if level == b"+" && name != b"#" || level == name => {}
             _ => return false,
         }
     }
+    names.next().is_none()
 }
 
 #[cfg(test)]
