@@ -1,6 +1,7 @@
 """The brokers that can be columns of a table."""
 
 import base64
+import contextlib
 import functools
 import hashlib
 import hmac
@@ -82,6 +83,11 @@ class AllowAll(http.server.BaseHTTPRequestHandler):
     """HTTP service that accepts all clients."""
 
     protocol_version = "HTTP/1.1"
+
+    def handle(self) -> None:
+        # Brokers are killed in the middle of requests.
+        with contextlib.suppress(ConnectionError):
+            super().handle()
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["content-length"]))
