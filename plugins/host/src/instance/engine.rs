@@ -56,6 +56,8 @@ pub(crate) fn new_engine() -> Result<Engine, HostError> {
                  bounds checks"
             );
             Engine::new(&pooled_config(MAX_MEMORY_BYTES as u64))
+                // Valgrind, for example, has no room for any pool. Each instance then reserves its own memory.
+                .or_else(|_| Engine::new(&base_config()))
         })
     } else {
         // The pool doesn't fit into a 32-bit address space, so each instance allocates its own
