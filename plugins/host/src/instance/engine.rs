@@ -42,6 +42,9 @@ const KEEP_RESIDENT: usize = 16 << 10;
 /// less, they do and run slower.
 const FULL_RESERVATION: u64 = 4 << 30;
 
+/// Address space reserved for each linear memory if the system refuses [`FULL_RESERVATION`].
+const SMALL_RESERVATION: u64 = MAX_MEMORY_BYTES as u64;
+
 /// Creates the WebAssembly engine. Reserves less address space if the system refuses the full
 /// amount.
 ///
@@ -55,9 +58,9 @@ pub(crate) fn new_engine() -> Result<Engine, HostError> {
                 "cannot reserve 2 TiB of address space for plugins (see ulimit -v), using slower \
                  bounds checks"
             );
-            Engine::new(&pooled_config(MAX_MEMORY_BYTES as u64))
+            Engine::new(&pooled_config(SMALL_RESERVATION))
                 // Valgrind, for example, has no room for any pool. Each instance then reserves its own memory.
-                .or_else(|_| Engine::new(&base_config()))
+                .or_else(|_| Engine::new(&unpooled_config(SMALL_RESERVATION)))
         })
     } else {
         // The pool doesn't fit into a 32-bit address space, so each instance allocates its own
@@ -79,17 +82,23 @@ fn base_config() -> Config {
     config
 }
 
-/// Returns a configuration that takes instances from a pool, with `reservation` bytes of address
-/// space for each.
-fn pooled_config(reservation: u64) -> Config {
+/// Returns a configuration in which each new instance reserves `reservation` bytes of address space.
+fn unpooled_config(reservation: u64) -> Config {
     let mut config = base_config();
     config
         .memory_reservation(reservation)
         .memory_guard_size(match reservation {
             FULL_RESERVATION => 32 << 20,
             _ => 64 << 10,
-        })
-        .allocation_strategy(InstanceAllocationStrategy::Pooling(pool()));
+        });
+    config
+}
+
+/// Returns a configuration that takes instances from a pool, with `reservation` bytes of address
+/// space for each.
+fn pooled_config(reservation: u64) -> Config {
+    let mut config = unpooled_config(reservation);
+    config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool()));
     config
 }
 
@@ -119,8 +128,9 @@ mod tests {
 
     #[test]
     fn both_reservations_work() {
-        for reservation in [FULL_RESERVATION, MAX_MEMORY_BYTES as u64] {
+        for reservation in [FULL_RESERVATION, SMALL_RESERVATION] {
             Engine::new(&pooled_config(reservation)).expect("a valid configuration");
+            Engine::new(&unpooled_config(reservation)).expect("a valid configuration");
         }
     }
 }
