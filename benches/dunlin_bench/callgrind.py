@@ -27,11 +27,16 @@ class Callgrind:
         self.broker, self.profile, self.dumps = broker, broker.directory / "callgrind", 0
         disable_pr_get_auxv()
         options = ["--collect-systime=yes", "--compress-strings=no", f"--callgrind-out-file={self.profile}"]
+        # Without instrumentation, the broker compiles its plugins about ten times as fast.
+        options.append("--instr-atstart=no")
         start = len(broker.prefix)
         broker.command[start:start] = [find("valgrind"), "--tool=callgrind", *options]
 
+    def start_counting(self) -> None:
+        output(find("vgdb"), f"--pid={self.broker.child.pid}", "instrumentation", "on")
+
     def take_counts(self) -> Counts:
-        """Returns the counts of all threads since the previous call, or since the start of the broker."""
+        """Returns the counts of all threads since the previous call, or since `start_counting`."""
         output(find("vgdb"), f"--pid={self.broker.child.pid}", "dump")
         self.dumps += 1
         lines = self.profile.with_suffix(f".{self.dumps}").read_text(errors="replace").splitlines()

@@ -11,18 +11,26 @@ Fails only if the measurement fails. A difference never does.
 """
 
 import json
+import os
 import pathlib
+import shutil
 import tempfile
 
 from .. import command
+from ..brokers import Dunlin
 from ..callgrind import Callgrind
 from ..command import RELEASE, program
-from ..processes import ROOT, TIMEOUT, output
+from ..features.rows import all_rows, check_plugins
+from ..processes import HOST, ROOT, TIMEOUT, free_port, output
 from ..report import Report, print_table
-from ..speed.brokers import VARIANTS
+from ..speed.brokers import SETTINGS, VARIANTS
 
 RECORDED = ROOT / "benches" / "counts.json"
+# Compiling the plugins under Valgrind takes most of a minute, and the code of the tests is for another CPU model.
+PLUGIN_CODE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache", "dunlin-tests/counts")
 RUNS = 7
+# The first run warms up.
+FEATURE_RUNS = 2
 
 
 def pair(messages: int, arguments: str) -> list[str]:
@@ -38,17 +46,45 @@ LOADS = {
     "persistent, QoS 1": pair(150, "--qos=1 --window=1 --persistent"),
     "new connections": ["visits", "--count=100", "--concurrent=1"],
 }
+# Rows of benches/features, which share a second broker, and their numbers of messages.
+FEATURES = {"filter-json": 200, "rules": 200, "quic": 3000}
 
 
-def count(callgrind: Callgrind, binary: str, arguments: list[str]) -> dict[str, float]:
+def count(callgrind: Callgrind, binary: str, arguments: list[str], run_count: int = RUNS) -> dict[str, float]:
     """Returns the lowest counts of all runs, per message or connection."""
     runs = []
-    for _ in range(RUNS):
+    for _ in range(run_count):
         report = json.loads(output(*callgrind.broker.load_command(binary, arguments)))
         units = report["sent" if arguments[0] == "traffic" else "clients"]
         runs.append([total / units for total in callgrind.take_counts()])
     instructions, calls = map(min, zip(*runs, strict=True))
     return {"instructions": round(instructions), "system calls": round(calls, 4)}
+
+
+def count_features(binary: str, directory: pathlib.Path) -> Report:
+    """Gives each feature its own listener, because a start of the broker takes seconds."""
+    rows = all_rows(directory)
+    ports = {name: free_port() for name in FEATURES}
+    listeners = [{"name": name, "address": f"{HOST}:{ports[name]}", **rows[name].listener} for name in FEATURES]
+    plugins = [{**plugin, "listeners": [name]} for name in FEATURES for plugin in rows[name].plugins]
+    settings = {**SETTINGS, "listeners": listeners, "plugins": plugins}
+    broker = Dunlin(binary, directory / "features", settings, cpus="0")
+    code = broker.directory / "data" / "plugins"
+    if PLUGIN_CODE.exists():
+        shutil.copytree(PLUGIN_CODE, code)
+    callgrind = Callgrind(broker)
+    counts = {}
+    with broker:
+        broker.wait_until_ready()
+        callgrind.start_counting()
+        for name, messages in FEATURES.items():
+            broker.port = ports[name]
+            load = pair(messages, "--qos=1 --window=100 --json-payload")
+            counts[name] = count(callgrind, binary, [*load, *rows[name].arguments], FEATURE_RUNS)
+        check_plugins(broker)
+    shutil.rmtree(PLUGIN_CODE, ignore_errors=True)
+    shutil.copytree(code, PLUGIN_CODE, dirs_exist_ok=True)
+    return counts
 
 
 def measure(binary: str) -> Report:
@@ -59,7 +95,9 @@ def measure(binary: str) -> Report:
         callgrind = Callgrind(broker)
         with broker:
             broker.wait_until_listening()
-            return {name: count(callgrind, binary, arguments) for name, arguments in LOADS.items()}
+            callgrind.start_counting()
+            counts = {name: count(callgrind, binary, arguments) for name, arguments in LOADS.items()}
+        return counts | count_features(binary, pathlib.Path(directory))
 
 
 def print_comparison(recorded: Report, current: Report) -> None:

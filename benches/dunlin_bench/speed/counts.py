@@ -33,7 +33,8 @@ def profile_runs(broker: Broker, dunlin: str, arguments: list[str], seconds: flo
     runs = []
     with broker:
         broker.wait_until_listening()
-        # The first run includes the start of the broker.
+        callgrind.start_counting()
+        # The first run includes the rest of the start of the broker.
         for duration in (seconds, seconds, 5 * seconds):
             report = json.loads(output(*broker.load_command(dunlin, [*arguments, f"--seconds={duration}"])))
             runs.append((report["sent"], *callgrind.take_counts()))
