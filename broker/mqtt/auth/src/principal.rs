@@ -103,15 +103,20 @@ impl Principal {
         }
     }
 
+    /// Returns the time that [`take_plugin_time`](Self::take_plugin_time) would take now.
+    #[inline]
+    pub fn plugin_time(&self) -> Duration {
+        self.shared.as_ref().map_or(Duration::ZERO, |shared| {
+            Duration::from_nanos(shared.plugin_nanos.load(Ordering::Relaxed))
+        })
+    }
+
     /// Returns the time that plugins have spent on this client since the last call of this function.
     #[inline]
     pub fn take_plugin_time(&self) -> Duration {
-        match &self.shared {
-            Some(shared) if shared.plugin_nanos.load(Ordering::Relaxed) > 0 => {
-                Duration::from_nanos(shared.plugin_nanos.swap(0, Ordering::Relaxed))
-            }
-            _ => Duration::ZERO,
-        }
+        self.shared.as_ref().map_or(Duration::ZERO, |shared| {
+            Duration::from_nanos(shared.plugin_nanos.swap(0, Ordering::Relaxed))
+        })
     }
 
     /// Returns client ID and user name, to which access rules refer.
@@ -172,6 +177,7 @@ mod tests {
         assert_eq!(principal.take_plugin_time(), Duration::ZERO);
         principal.add_plugin_time(Duration::from_micros(3));
         principal.add_plugin_time(Duration::from_nanos(7));
+        assert_eq!(principal.plugin_time(), Duration::from_nanos(3_007));
         assert_eq!(principal.take_plugin_time(), Duration::from_nanos(3_007));
         assert_eq!(principal.take_plugin_time(), Duration::ZERO);
     }

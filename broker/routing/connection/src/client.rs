@@ -256,19 +256,22 @@ impl Client {
         }
     }
 
-    /// Charges the time that plugins have just spent on this client. Returns whether there was any.
+    /// Charges the time that plugins have spent on this client, once it has added up to a minimum. Returns whether it
+    /// has charged any.
     #[inline]
     pub fn charge_plugin_time(&mut self, turn: &mut Turn<'_, '_>) -> bool {
-        let time = self.permissions.principal.take_plugin_time();
-        if time.is_zero() {
+        // Budgets count whole microseconds, so charging each short call would lose much of its time.
+        const MIN_CHARGE: Duration = Duration::from_micros(32);
+        if self.permissions.principal.plugin_time() < MIN_CHARGE {
             return false;
         }
-        self.spend_plugin_time(turn, time);
+        self.spend_plugin_time(turn);
         true
     }
 
     #[inline(never)]
-    fn spend_plugin_time(&mut self, turn: &mut Turn<'_, '_>, time: Duration) {
+    fn spend_plugin_time(&mut self, turn: &mut Turn<'_, '_>) {
+        let time = self.permissions.principal.take_plugin_time();
         turn.plugin_time += time;
         turn.worker
             .plugins

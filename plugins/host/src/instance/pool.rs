@@ -22,6 +22,8 @@ struct PoolState<W: World> {
     /// Number of idle and busy instances.
     live: usize,
     took: Histogram,
+    /// Part of the call durations that is missing in `took`, which counts whole microseconds.
+    remainder: Duration,
 }
 
 /// Statistics of a pool.
@@ -51,6 +53,7 @@ impl<W: World> Pool<W> {
                 idle: vec![Box::new(first)],
                 live: 1,
                 took: Histogram::default(),
+                remainder: Duration::ZERO,
             }),
             returned: Condvar::new(),
             limit,
@@ -96,7 +99,10 @@ impl<W: World> Drop for Checkout<'_, W> {
     fn drop(&mut self) {
         let mut state = self.pool.state.lock();
         if let Some(worked) = self.call_duration {
-            state.took.record_shared(worked);
+            let worked = worked + state.remainder;
+            let micros = worked.as_micros() as u64;
+            state.remainder = worked - Duration::from_micros(micros);
+            state.took.record(micros, 1);
         }
         match self.instance.take() {
             Some(instance) => state.idle.push(instance),

@@ -419,6 +419,32 @@ async fn competing_clients_are_throttled_unless_they_are_bridges() {
 }
 
 #[tokio::test]
+async fn calls_below_a_microsecond_add_up() {
+    run(async {
+        let rules = Rules::new(Validity::Once, Duration::from_nanos(900));
+        let access = AccessPolicy::allow_all().with_authorizer(rules);
+        let broker = Broker::with_access_and_clock(access.with_client_details()).0;
+        broker.context.limits.store(Arc::new(ConnectionLimits {
+            plugin_time: Duration::from_millis(1),
+            ..ConnectionLimits::default()
+        }));
+        let mut clients = [
+            client(&broker, 5, b'a').await,
+            client(&broker, 5, b'b').await,
+        ];
+        let many = publish(5, 0, "t", b"").repeat(4_000);
+        for client in &mut clients {
+            client.write_all(&many).await.unwrap();
+        }
+        for client in &mut clients {
+            assert_eq!(outcome(client, "t", b"").await, 0x10);
+        }
+        assert!(broker.metrics.total(Counter::PluginTimeExceeded) > 0);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn filters_above_the_subscription_limit_are_not_authorized() {
     run(async {
         let rules = Rules::new(Validity::Once, Duration::ZERO);
