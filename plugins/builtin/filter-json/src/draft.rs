@@ -19,6 +19,8 @@ enum State<'a> {
     /// Remaining elements of an array, or members of an object sorted by name.
     Opened {
         children: Vec<Draft<'a>>,
+        /// Whether no child was removed. Only the last member of each name remains, and the others may contain what
+        /// must not be forwarded.
         is_complete: bool,
     },
 }
@@ -65,13 +67,11 @@ impl<'a> Draft<'a> {
             Step::One { name, index } if is_array => *index == Some(at) && *name == at.to_string(),
             Step::One { name, .. } => child.has_name(name),
         };
-        let mut is_complete = true;
         let candidates = original.distinct_children_where(|child| {
             let mut paths = paths[own.clone()].iter();
-            let is_wanted = is_array || paths.any(|path| selects(path, 0, child));
-            is_complete &= is_wanted;
-            is_wanted
+            is_array || paths.any(|path| selects(path, 0, child))
         });
+        let mut is_complete = candidates.len() == original.children().count();
         let mut children = Vec::with_capacity(candidates.len());
         for (at, child) in candidates.into_iter().enumerate() {
             for path in own.clone() {
@@ -103,10 +103,10 @@ impl<'a> Draft<'a> {
         };
         match &mut self.state {
             State::Untouched if is_container(self.original) => {
-                let children = self.original.distinct_children().into_iter();
+                let children = self.original.distinct_children();
                 self.state = State::Opened {
-                    children: children.map(Draft::from).collect(),
-                    is_complete: true,
+                    is_complete: children.len() == self.original.children().count(),
+                    children: children.into_iter().map(Draft::from).collect(),
                 };
                 self.replace(path, new);
             }

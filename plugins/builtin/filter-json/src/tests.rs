@@ -48,6 +48,23 @@ fn numbers_keep_their_notation() {
 }
 
 #[test]
+fn a_repeated_name_hides_no_value_from_a_rule() {
+    let flat = r#"{"x":"secret","x":null}"#;
+    let nested = r#"{"a":{"x":"secret"},"a":{"y":1}}"#;
+    for (rule, payload, expected) in [
+        (json!({"redact": [{"at": "/x"}]}), flat, r#"{"x":null}"#),
+        (
+            json!({"redact": [{"at": "/a/x"}]}),
+            nested,
+            r#"{"a":{"y":1}}"#,
+        ),
+        (json!({"keep": ["/a/y"]}), nested, r#"{"a":{"y":1}}"#),
+    ] {
+        assert_eq!(forwarded(rule, payload), expected);
+    }
+}
+
+#[test]
 fn only_selected_fields_are_kept() {
     let payload = r#"{"a": 1, "b": {"c": 2, "d": 3}, "e": [{"f": 4, "g": 5}, 6]}"#;
     for (paths, expected) in [

@@ -1,5 +1,6 @@
 //! Compares the plugin with a simple implementation that changes a `serde_json::Value`.
 
+use dunlin_sdk::document::{Document, Node};
 use dunlin_sdk::{Client, Filter, Message, Verdict, cases};
 use serde_json::{Value, json};
 
@@ -62,6 +63,11 @@ fn keep(json: &Value, paths: &[Path]) -> Option<Value> {
     (kept != json!({}) && kept != json!([])).then_some(kept)
 }
 
+/// Counts the values of a payload, including members with a repeated name.
+fn count_values(json: Node<'_>) -> usize {
+    1 + json.children().map(count_values).sum::<usize>()
+}
+
 #[test]
 fn random_rules_have_the_same_results() {
     for seed in 0..10_000 {
@@ -106,8 +112,14 @@ fn random_rules_have_the_same_results() {
             Verdict::Drop(_) => None,
             Verdict::Pass => Some(original.clone()),
             Verdict::Replace(new) => {
-                assert_ne!(expected, original, "{config} {payload}");
-                Some(serde_json::from_slice(&new.payload.unwrap()).unwrap())
+                let new = new.payload.unwrap();
+                let count = |json| count_values(Document::parse(json).unwrap().root());
+                let has_lost_repeats = count(&new) < count(payload.as_bytes());
+                assert!(
+                    expected != original || has_lost_repeats,
+                    "{config} {payload}"
+                );
+                Some(serde_json::from_slice(&new).unwrap())
             }
         };
         assert_eq!(
